@@ -21,7 +21,7 @@ pub(crate) struct CertsDir(PathBuf);
 impl CertsDir {
     pub(crate) fn new(dir: &Path) -> Self {
         // Messages then say `certs/node`, not `./certs/node`.
-        Self(dir.strip_prefix(".").unwrap_or(dir).to_owned())
+        Self(dir.trim_prefix(".").to_owned())
     }
 
     pub(crate) fn authority_dir(&self) -> PathBuf {

@@ -36,8 +36,8 @@ pub(crate) fn parse_node_path(text: &str) -> Result<String, String> {
     if text == "/" {
         return Ok(text.to_owned());
     }
-    let names = text.strip_prefix('/').unwrap_or(text);
-    let names = names.strip_suffix('/').unwrap_or(names);
+    let names = text.trim_prefix('/');
+    let names = names.trim_suffix('/');
     if names.split('/').any(|name| matches!(name, "" | "." | "..")) {
         return Err(format!("'{text}' is not the path of a node; write it like /app/config"));
     }

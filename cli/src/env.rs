@@ -29,7 +29,7 @@ pub(super) fn var_error(name: &str, reason: &str) -> String {
 
 fn unquote(value: &str) -> &str {
     let value = value.trim();
-    let strip_quotes = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+    let strip_quotes = |quote| value.strip_circumfix(quote, quote);
     strip_quotes('"').or_else(|| strip_quotes('\'')).unwrap_or(value).trim()
 }
 

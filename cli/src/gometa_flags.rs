@@ -48,9 +48,9 @@ fn is_gometa_flag(word: &OsStr) -> bool {
 
 /// True if a word is neither a flag nor the file after `-config`.
 fn names_a_command(words: &[OsString]) -> bool {
-    words.windows(2).any(|pair| {
-        let is_file = matches!(pair[0].as_bytes(), b"-config" | b"--config");
-        !is_file && !pair[1].as_bytes().starts_with(b"-")
+    words.array_windows().any(|[flag, word]| {
+        let is_file = matches!(flag.as_bytes(), b"-config" | b"--config");
+        !is_file && !word.as_bytes().starts_with(b"-")
     })
 }
 
@@ -244,6 +244,7 @@ mod tests {
     use super::*;
     use crate::command_line::Command;
     use crate::output::OutputFormat;
+    use std::assert_matches;
 
     fn parse_command(line: &str) -> Result<Command, Error> {
         parse(line.split_whitespace().map(OsString::from)).map(|cli| cli.command)
@@ -253,9 +254,7 @@ mod tests {
     fn a_program_called_gometa_takes_gometas_flags() {
         for line in ["gometa -config=a.json", "/usr/bin/gometa --config a.json -client=false"] {
             let command = parse_command(line).unwrap();
-            assert!(
-                matches!(command, Command::Server(a) if a.config.as_deref() == Some(Path::new("a.json")))
-            );
+            assert_matches!(command, Command::Server(a) if a.config.as_deref() == Some(Path::new("a.json")));
         }
         let Ok(Command::Server(args)) = parse_command("gometa -watcher=true -config=a.json") else {
             panic!()
@@ -324,7 +323,7 @@ mod tests {
         assert!(!watches("gometa -config a"));
         assert!(!watches("gometa -watch-stdin -config a -watch-stdin=false"));
         let client = parse_command("gometa -watch-stdin -client -config a");
-        assert!(matches!(client, Ok(Command::Client(_))));
+        assert_matches!(client, Ok(Command::Client(_)));
         for flag in ["-watch-stdin=yes", "-watch-stdin=", "-watch-stdin false"] {
             let error = parse_command(&format!("zabkeeper {flag} -config a")).unwrap_err();
             assert_eq!(error.exit_code(), 2, "{flag}");
@@ -370,9 +369,7 @@ mod tests {
     fn long_options_accept_a_single_dash() {
         for line in ["zabkeeper server -config=a.json", "zabkeeper server -config a.json"] {
             let command = parse_command(line).unwrap();
-            assert!(
-                matches!(command, Command::Server(a) if a.config.as_deref() == Some(Path::new("a.json")))
-            );
+            assert_matches!(command, Command::Server(a) if a.config.as_deref() == Some(Path::new("a.json")));
         }
         let Ok(Command::List(args)) = parse_command("zabkeeper ls a -recursive -output json")
         else {
@@ -448,14 +445,11 @@ mod tests {
 
     #[test]
     fn common_command_aliases_are_accepted() {
-        assert!(matches!(parse_command("zabkeeper put a 1"), Ok(Command::Set(_))));
-        assert!(matches!(parse_command("zabkeeper create a 1"), Ok(Command::Add(_))));
-        assert!(matches!(parse_command("zabkeeper ls"), Ok(Command::List(_))));
+        assert_matches!(parse_command("zabkeeper put a 1"), Ok(Command::Set(_)));
+        assert_matches!(parse_command("zabkeeper create a 1"), Ok(Command::Add(_)));
+        assert_matches!(parse_command("zabkeeper ls"), Ok(Command::List(_)));
         for name in ["del", "rm"] {
-            assert!(matches!(
-                parse_command(&format!("zabkeeper {name} a")),
-                Ok(Command::Delete(_))
-            ));
+            assert_matches!(parse_command(&format!("zabkeeper {name} a")), Ok(Command::Delete(_)));
         }
     }
 }

@@ -31,7 +31,7 @@ pub(super) fn parse_endpoint(text: &str) -> Result<String, ClientError> {
     let Some((host, port)) = name.rsplit_once(':') else {
         return invalid("the port is missing");
     };
-    let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    let bracketed = host.strip_circumfix('[', ']');
     match (bracketed, host) {
         (_, "") => return invalid("the host is missing"),
         (Some(address), _) if address.parse::<Ipv6Addr>().is_ok() => {}

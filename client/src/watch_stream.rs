@@ -429,6 +429,7 @@ impl Iterator for WatchStream {
 mod tests {
     use super::*;
     use crate::sockets::tests::serve_response;
+    use std::assert_matches;
     use std::io::ErrorKind;
     use std::net::TcpListener;
     use std::thread;
@@ -493,6 +494,6 @@ mod tests {
                 break error;
             }
         };
-        assert!(matches!(error, ClientError::Unreachable(_)), "{error}");
+        assert_matches!(error, ClientError::Unreachable(_), "{error}");
     }
 }

@@ -1,5 +1,6 @@
 //! Checks that the driver for ZooKeeper's protocol notices failed and wrong replies.
 
+use std::assert_matches;
 use std::time::Duration;
 use zabkeeper_load::RequestOutcome::{Missing, Rejected, Success};
 use zabkeeper_load::ServerMessage::{Ready, Reply};
@@ -133,7 +134,7 @@ fn replies_out_of_order_and_other_protocols_end_the_load() {
     let mut conn = TestConn::open(ConnSetup::Plain, ReadMode::Local);
     conn.send(Op::Write);
     conn.send(Op::Write);
-    assert!(matches!(conn.reply(2, 0, &STAT), Err(ConnError::ProtocolViolation(_))));
+    assert_matches!(conn.reply(2, 0, &STAT), Err(ConnError::ProtocolViolation(_)));
     let http = conn.0.receive(b"HTTP/1.1 400", &mut Vec::new(), &mut |_| ());
-    assert!(matches!(http, Err(ConnError::ProtocolViolation(_))));
+    assert_matches!(http, Err(ConnError::ProtocolViolation(_)));
 }

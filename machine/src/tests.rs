@@ -4,6 +4,7 @@ use crate::responses::MAX_RESPONSES;
 use crate::trailer::Trailer;
 use crate::{EntryMeta, Machine, ProposalId, Revision, WallTime};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -243,8 +244,8 @@ fn checkpoint_after(label: &str) -> Result<(), SaveError> {
 #[test]
 fn checkpoint_fails_unless_its_bytes_can_be_decoded() {
     assert_eq!(checkpoint_after(&"x".repeat(4096)), Ok(()));
-    assert!(matches!(checkpoint_after(&"x".repeat(4097)), Err(SaveError::Undecodable(_))));
-    assert!(matches!(checkpoint_after("tcp"), Err(SaveError::Undecodable(_))));
+    assert_matches!(checkpoint_after(&"x".repeat(4097)), Err(SaveError::Undecodable(_)));
+    assert_matches!(checkpoint_after("tcp"), Err(SaveError::Undecodable(_)));
     let [unwritable, unreadable] = ["unwritable", "unreadable"].map(checkpoint_after);
     assert_eq!(unwritable, Err(SaveError::Unencodable("a panic: no writing".into())));
     assert_eq!(unreadable, Err(SaveError::Undecodable("a panic: no reading".into())));
@@ -460,7 +461,7 @@ fn damaged_machine_is_not_taken_for_that_of_another_version() {
     let mut state = MachineState::<Filler>::default();
     run_epochs(&mut state, 1..3, 1);
     let bytes = state.snapshot();
-    assert!(matches!(MachineState::<Pairs>::restore(&bytes), Err(LoadError::Undecodable { .. })));
+    assert_matches!(MachineState::<Pairs>::restore(&bytes), Err(LoadError::Undecodable { .. }));
     for index in 0..bytes.len() {
         let mut damaged = bytes.clone();
         damaged[index] ^= 0x41;

@@ -7,6 +7,7 @@ mod runtime;
 
 use runtime::Runtime;
 use serde::{Deserialize, Serialize};
+use std::assert_matches;
 use zabkeeper_core::Input;
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Outputs, Request};
 use zabkeeper_core::types::{Micros, NodeId, ReadLevel, ReplicaResult, RequestId, Revision};
@@ -52,7 +53,7 @@ fn machine_and_its_responses_survive_a_snapshot_and_crashes() {
     let id = new_proposal_id([1, 2], runtime.replicas[&leader].applied_revision());
     let add_once = |runtime: &mut Runtime, node| {
         let result = runtime.execute(node, Request::Write(encode_command(Some(id), &5).unwrap()));
-        assert!(matches!(result, ReplicaResult::Done { answer: Ok(5), .. }), "{result:?}");
+        assert_matches!(result, ReplicaResult::Done { answer: Ok(5), .. });
     };
     add_once(&mut runtime, leader);
     for _ in 0..95 {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 /// Interval at which a warning is repeated while its cause lasts.
-const REMINDER_INTERVAL: Duration = Duration::from_secs(3600);
+const REMINDER_INTERVAL: Duration = Duration::from_hours(1);
 
 /// Starts a thread that calls `reload` after `interval`, and again after each interval that it
 /// returns. The thread ends when it returns `None`.

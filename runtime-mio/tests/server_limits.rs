@@ -9,6 +9,7 @@ mod zookeeper_client;
 #[path = "server/zookeeper_floods.rs"]
 mod zookeeper_floods;
 
+use std::assert_matches;
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -50,18 +51,18 @@ fn surplus_clients_get_only_the_status_and_a_redirect() {
     // on them.
     let mut surplus: Vec<RawClient> = (0..12).map(|_| RawClient::connect(addr)).collect();
     for conn in &mut surplus {
-        assert!(matches!(
+        assert_matches!(
             conn.call(1, Op::Status),
             RequestResult::Done { response: Response::Status(_), .. }
-        ));
+        );
         assert!(is_refused(&conn.call(2, set_op("k", b"v")), Refusal::Full));
         assert!(is_refused(&conn.call(3, local_get_op("k")), Refusal::Full));
     }
     eventually("it is counted", || ensemble.counter_value(0, "client.too_many") == 12);
-    assert!(matches!(
+    assert_matches!(
         first.call(2, set_op("k", b"v")),
         RequestResult::Done { response: Response::Written(_), .. }
-    ));
+    );
     drop(first);
     eventually("a new client has the free place", || {
         let mut late = RawClient::connect(addr);
@@ -83,18 +84,18 @@ fn idle_clients_over_limit_are_disconnected() {
     let mut idle: Vec<TcpStream> = (0..40).map(|_| TcpStream::connect(addr).unwrap()).collect();
     // The node closes the oldest idle connections, so that a new client can still request the
     // status.
-    assert!(matches!(
+    assert_matches!(
         RawClient::connect(addr).call(1, Op::Status),
         RequestResult::Done { response: Response::Status(_), .. }
-    ));
+    );
     for stream in &mut idle {
         stream.set_read_timeout(Some(support::STEP_TIMEOUT)).unwrap();
         expect_closed(stream);
     }
-    assert!(matches!(
+    assert_matches!(
         first.call(2, set_op("k", b"v")),
         RequestResult::Done { response: Response::Written(_), .. }
-    ));
+    );
     ensemble.stop();
 }
 
@@ -139,10 +140,10 @@ fn incomplete_request_times_out() {
         slow.stream.write_all(head).unwrap();
         std::thread::sleep(Duration::from_millis(200));
         slow.stream.write_all(tail).unwrap();
-        assert!(matches!(
+        assert_matches!(
             slow.receive().result,
             RequestResult::Done { response: Response::Written(_), .. }
-        ));
+        );
     }
     ensemble.stop();
 }
@@ -169,18 +170,18 @@ fn incomplete_requests_stay_within_the_memory_limit() {
         })
         .collect();
     let mut other = RawClient::connect(addr);
-    assert!(matches!(
+    assert_matches!(
         other.call(1, set_op("small", b"v")),
         RequestResult::Done { response: Response::Written(_), .. }
-    ));
+    );
     let growth = resident_bytes().saturating_sub(before);
     assert!(growth < 40 << 20, "{growth} bytes for requests that do not end");
     // The node disconnects clients that make no progress, so that there is memory for a large
     // request.
-    assert!(matches!(
+    assert_matches!(
         other.call(2, set_op("large", &vec![1; 1 << 20])),
         RequestResult::Done { response: Response::Written(_), .. }
-    ));
+    );
     assert!(ensemble.counter_value(0, "client.greedy") > 0);
     drop(incomplete);
     ensemble.stop();
@@ -208,7 +209,7 @@ fn small_requests_do_not_wait_for_slow_uploads() {
     let list = Op::Read { query, level: ReadLevel::Linearizable };
     let mut other = RawClient::connect(addr);
     for op in [list.clone(), set_op("dir/b", &[1; 8 << 10]), list] {
-        assert!(matches!(other.call(1, op), RequestResult::Done { .. }));
+        assert_matches!(other.call(1, op), RequestResult::Done { .. });
     }
     assert_eq!(
         ensemble.counter_value(0, "client.greedy") + ensemble.counter_value(0, "client.unfinished"),
@@ -230,10 +231,10 @@ fn large_recursive_deletes_start_one_after_another() {
         parents: ParentPolicy::Make,
     };
     ensemble.set(0, "big", b"");
-    assert!(matches!(
+    assert_matches!(
         conn.call(1, transact((0..5_000).map(create).collect())),
         RequestResult::Done { .. }
-    ));
+    );
     // The second step fails, so the deletion can be repeated.
     let failing = transact(vec![Step::Delete { path: root, recursive: true }; 2]);
     let requests = [
@@ -318,10 +319,10 @@ fn too_large_requests_are_refused_without_disconnecting() {
         config.core.limits.command_bytes = 9 << 10;
     });
     let mut conn = RawClient::connect(ensemble.addrs[0].request);
-    assert!(matches!(
+    assert_matches!(
         conn.call(1, set_op("k", &[1; 1000])),
         RequestResult::Done { response: Response::Written(_), .. }
-    ));
+    );
     let last = ensemble.servers[0].handle().status().unwrap().last;
     for (id, excess) in [1, 100, 8_000, 9_000, 16_000, 20_000, 200_000, 3 << 20].iter().enumerate()
     {
@@ -349,19 +350,19 @@ fn full_tree_refuses_growth_but_accepts_deletes() {
     };
     assert!(is_refused(&result, Refusal::NoSpace));
     assert!(stored > 50, "{stored} KiB in 100");
-    assert!(matches!(
+    assert_matches!(
         send(set_op("dir/0", &[2; 1 << 10])),
         RequestResult::Done { response: Response::Written(_), .. }
-    ));
+    );
     let delete = Command::Delete { path: Path::parse("dir").unwrap(), recursive: true };
-    assert!(matches!(
+    assert_matches!(
         send(Op::Write(delete)),
         RequestResult::Done { response: Response::Written(Ok(_)), .. }
-    ));
-    assert!(matches!(
+    );
+    assert_matches!(
         send(set_op("new", &[1; 1 << 10])),
         RequestResult::Done { response: Response::Written(_), .. }
-    ));
+    );
     ensemble.stop();
 }
 
@@ -400,7 +401,7 @@ fn a_subtree_too_large_for_one_command_is_deleted_in_parts() {
     let mut client = Client::connect(ClientOptions::new(vec![addr.to_string()])).unwrap();
     let dir = Path::parse("dir").unwrap();
     let refused = client.delete(&dir, true);
-    assert!(matches!(refused, Err(ClientError::Rejected(RejectReason::TooMany))));
+    assert_matches!(refused, Err(ClientError::Rejected(RejectReason::TooMany)));
     let deleted = client.delete_all(&dir).unwrap();
     assert_eq!(deleted.parts, count.div_ceil(u64::from(MAX_KEYS_PER_CLEAR)));
     assert_eq!(client.get(&dir, ReadLevel::Linearizable).unwrap().answer, None);
@@ -437,7 +438,7 @@ fn a_flood_of_requests_causes_no_election_and_delays_no_client() {
         let deadline = Instant::now() + Duration::from_secs(seconds);
         for id in 0.. {
             let started_at = Instant::now();
-            assert!(matches!(light_client.call(id, local_get_op("k")), RequestResult::Done { .. }));
+            assert_matches!(light_client.call(id, local_get_op("k")), RequestResult::Done { .. });
             latencies.record(started_at.elapsed().as_micros() as u64).unwrap();
             if Instant::now() > deadline {
                 break;

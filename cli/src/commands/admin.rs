@@ -60,7 +60,7 @@ impl NodeName {
     /// Parses the name of a node (`n2`), its number (`2`), or the name of its server (`server.2`).
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let server = text.strip_prefix("server.").and_then(|id| id.parse().ok()).map(Self::Server);
-        let id = text.strip_prefix(['n', 'N']).unwrap_or(text).parse().ok().filter(|id| *id > 0);
+        let id = text.trim_prefix(['n', 'N']).parse().ok().filter(|id| *id > 0);
         server.or(id.map(|id| Self::Id(NodeId::new(id)))).ok_or_else(|| {
             "a node is named n1, n2, ..., or server.N as in zoo.cfg: see `zabkeeper member list`"
                 .to_owned()

@@ -6,6 +6,7 @@ use crate::cli_support::{
 };
 use crate::support::{Addresses, unused_addr};
 use serde_json::Value;
+use std::assert_matches;
 
 /// Runs `bench`, and returns its exit code and its output, which must be one JSON object.
 fn run_bench(args: &[&str]) -> (i32, Value) {
@@ -229,7 +230,7 @@ fn a_signal_ends_the_bench_and_its_nodes() {
     // The exit code depends on when the signal arrives: 1 before the load starts, 3 before the
     // first request has a result, and 0 later.
     let code = process.wait_for_exit();
-    assert!(matches!(code, Some(0 | 1 | 3)), "{code:?}");
+    assert_matches!(code, Some(0 | 1 | 3));
     assert!(children.iter().all(|&pid| !is_alive(pid)), "{children:?}");
 }
 

@@ -218,7 +218,7 @@ fn type_into_client(dev: &DevEnsemble, texts: &[&str]) {
     let screen = BufReader::new(pty_master.try_clone().unwrap());
     thread::spawn(move || {
         for part in screen.split(b'h').map_while(Result::ok) {
-            let _ = sender.send(String::from_utf8_lossy(&part).into_owned());
+            let _ = sender.send(String::from_utf8_lossy_owned(part));
         }
     });
     for text in texts {

@@ -166,7 +166,7 @@ fn the_program_called_gometa_takes_gometas_flags() {
     let flag = format!("-config={}", file.display());
     let run_gometa = |args: &[&str], input: &[u8]| {
         let output = run_with_input(Command::new(&gometa).args(args), input);
-        (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
+        (output.status.code(), String::from_utf8_lossy_owned(output.stderr))
     };
     // As in gometa, the arguments of an interactive command can follow on separate lines.
     let (code, err) = run_gometa(&["-client=true", &flag], b"Add\na//b\nvalue\n1\nquit\n");

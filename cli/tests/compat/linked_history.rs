@@ -213,7 +213,7 @@ fn segments_and_their_fence_expire() {
     fixture.restart();
     wait_until_new_base(&fixture.node);
     let number = fixture.write();
-    let yesterday = SystemTime::now() - Duration::from_secs(25 * 3600);
+    let yesterday = SystemTime::now() - Duration::from_hours(25);
     for log in old_logs.iter().rev() {
         File::open(log).unwrap().set_modified(yesterday).unwrap();
     }

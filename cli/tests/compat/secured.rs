@@ -5,6 +5,7 @@ use crate::cli_support::TEST_TIMEOUT;
 use crate::support::TestEnsemble;
 use crate::tls_client::TlsClient;
 use serde_json::json;
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 use zabkeeper_core::api::Permissions;
@@ -61,13 +62,10 @@ pub(crate) fn write(ensemble: &TestEnsemble, recording: &Path, user: &str) {
     ];
     let response = client.call(&Request::Multi(creates.map(Request::Create).into()));
     let is_created = |it: &Response| matches!(it, Response::Created(..));
-    assert!(
-        matches!(&response, Response::Multi(all) if all.iter().all(is_created)),
-        "{response:?}"
-    );
+    assert_matches!(&response, Response::Multi(all) if all.iter().all(is_created));
     let path = format!("/{user}/made-private");
     let response = client.call(&Request::SetAcl { path, acl: private_acl(), version: 0 });
-    assert!(matches!(response, Response::Stat(_)), "{response:?}");
+    assert_matches!(response, Response::Stat(_));
 
     let secrets =
         json!({"token": valid["token"], "revoked": revoked["token"], "session": client.session()});
@@ -104,7 +102,7 @@ pub(crate) fn check_permissions(ensemble: &TestEnsemble, recording: &Path) {
         assert_eq!(client.get(other), Err(kv::Error::PermissionDenied));
         assert_eq!(client.set("app/set", ""), Err(kv::Error::PermissionDenied));
         let refused = with_token("revoked").get(user);
-        assert!(matches!(refused, Err(kv::Error::Authentication(_))), "{refused:?}");
+        assert_matches!(refused, Err(kv::Error::Authentication(_)));
 
         let paths = ["created-private", "made-private"].map(|name| format!("/{user}/{name}"));
         for path in &paths {
@@ -123,7 +121,7 @@ pub(crate) fn check_converted(ensemble: &TestEnsemble) {
     client.assert_owns("/late/lock-0000000007");
     check_private(&mut client, &["/early/acl", "/late/acl"].map(str::to_owned));
     let response = client.call(&get_data("/late/null"));
-    assert!(matches!(response, Response::Data(None, _)), "{response:?}");
+    assert_matches!(response, Response::Data(None, _));
 }
 
 fn get_data(path: &str) -> Request {
@@ -137,9 +135,6 @@ fn check_private(client: &mut TlsClient, paths: &[String]) {
     client.log_in(LOGIN);
     for path in paths {
         let response = client.call(&Request::GetAcl { path: path.clone() });
-        assert!(
-            matches!(&response, Response::Acl(acl, _) if *acl == private_acl()),
-            "{response:?}"
-        );
+        assert_matches!(&response, Response::Acl(acl, _) if *acl == private_acl());
     }
 }

@@ -8,6 +8,7 @@ use crate::zookeeper_client::{ZkClient, create_request};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use std::assert_matches;
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
@@ -91,7 +92,7 @@ impl TlsClient {
         for request in self.logins.iter().chain([&watches]) {
             // If this connection is lost too, the next call notices it.
             let response = self.connection.try_call(request);
-            assert!(matches!(response, None | Some(Response::Empty)), "{response:?}");
+            assert_matches!(response, None | Some(Response::Empty));
         }
     }
 
@@ -105,10 +106,7 @@ impl TlsClient {
     pub(crate) fn create(&mut self, path: &str, flags: CreateFlags) {
         let response = self.call(&create_request(path, b"", flags));
         // A repeated request finds the node that the first one has created.
-        assert!(
-            matches!(response, Response::Created(..) | Response::Error(NODE_EXISTS)),
-            "{response:?}"
-        );
+        assert_matches!(response, Response::Created(..) | Response::Error(NODE_EXISTS));
     }
 
     pub(crate) fn assert_owns(&mut self, path: &str) {

@@ -2,6 +2,7 @@
 
 use crate::cli_support::{TEST_TIMEOUT, wait_until};
 use crate::support::{TestEnsemble, key, unused_addr};
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::sync::{Arc, Mutex};
@@ -62,7 +63,7 @@ fn a_client_with_a_prefix_sees_only_that_part_of_the_tree() {
     else {
         panic!("the condition holds");
     };
-    assert!(matches!(&steps[1], StepResult::Read(Some(entry)) if entry.path == key("c")));
+    assert_matches!(&steps[1], StepResult::Read(Some(entry)) if entry.path == key("c"));
 
     let all = Listing { recursive: true, ..Listing::below(key("")) };
     let all =
@@ -88,7 +89,7 @@ fn oversized_value_is_not_sent() {
     let set = client.set(&key("a"), value()).map(drop);
     let cas_result = client.compare_and_set(&key("a"), ExpectedState::Absent, value()).map(drop);
     for refused in [set, cas_result] {
-        assert!(matches!(refused, Err(ClientError::TooLarge { bytes: 1_048_577 })), "{refused:?}");
+        assert_matches!(refused, Err(ClientError::TooLarge { bytes: 1_048_577 }));
     }
 }
 

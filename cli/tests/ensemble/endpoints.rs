@@ -4,6 +4,7 @@
 use crate::cli_support::{TEST_TIMEOUT, TestProcess, run, wait_until, zabkeeper_command};
 use crate::operator::{run_admin, run_admin_ok};
 use crate::support::{TestEnsemble, TestNode, key};
+use std::assert_matches;
 use std::process::Stdio;
 use std::time::Duration;
 use zabkeeper_client::{Client, ClientOptions, Operations, kv};
@@ -59,7 +60,7 @@ fn running_programs_follow_a_quick_replacement_of_all_nodes() {
     assert!(idle.get(&key("app"), ReadLevel::Linearizable).unwrap().answer.is_some());
     kv_client.set("app", "new").unwrap();
     let event = watch.next_within(TEST_TIMEOUT).unwrap();
-    assert!(matches!(&event, Some(kv::Event::Set(entry)) if entry.text() == Some("new")));
+    assert_matches!(&event, Some(kv::Event::Set(entry)) if entry.text() == Some("new"));
     assert!(kv_client.try_lock("lock", Duration::ZERO).unwrap().is_some());
     // To be elected again, the command needs new connections.
     wait_until("the key is deleted", || kv_client.delete("leader").is_ok());

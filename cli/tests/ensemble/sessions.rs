@@ -4,6 +4,7 @@
 use crate::cli_support::{TEST_TIMEOUT, wait_until};
 use crate::support::{TestEnsemble, key};
 use serde_json::json;
+use std::assert_matches;
 use std::time::{Duration, Instant};
 use zabkeeper_core::api::{
     Command, CreateMode, Op, ParentPolicy, Response, SessionError, Step, StepResult, Txn, TxnResult,
@@ -126,7 +127,7 @@ fn isolate_client(timeout: Duration) -> Duration {
         .create_with_mode(&key("w/mine"), value(), CreateMode::Ephemeral)
         .expect("a write works");
     other.create_with_mode(&key("w/other"), value(), CreateMode::Ephemeral).expect("a write works");
-    assert!(matches!(isolated.session(), Some(SessionState::Open(..))));
+    assert_matches!(isolated.session(), Some(SessionState::Open(..)));
     let mut reader = ensemble.client_of(&[leader]);
     let mut exists = |name| {
         let read = reader.get(&key(name), ReadLevel::Linearizable);

@@ -5,6 +5,7 @@ use crate::cli_support::{run, wait_until, zabkeeper_command};
 use crate::operator::CountingWriter;
 use crate::support::{HttpReply, Port, TestNode, key, spare_host};
 use serde_json::{Value, json};
+use std::assert_matches;
 use std::io::Write;
 use std::net::{TcpStream, UdpSocket};
 use zabkeeper_client::{Client, Operations};
@@ -81,7 +82,7 @@ fn change_members(node: &TestNode, id: u64, keep: &[&str], eject: &[&str]) {
     // On a busy machine, a new node may not answer in time. The id makes a repetition safe.
     wait_until("the change begins", || {
         let reply = post_change(node, id, keep, eject);
-        assert!(matches!(reply.status, 200 | 409), "{}", reply.text());
+        assert_matches!(reply.status, 200 | 409, "{}", reply.text());
         reply.status == 200
     });
     wait_until("the change is done", || {

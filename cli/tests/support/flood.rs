@@ -2,6 +2,7 @@
 
 use super::{TestEnsemble, key};
 use crate::cli_support::TEST_TIMEOUT;
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,15 +18,6 @@ const MAX_BYTES: u64 = 3 << 30;
 /// Rewrites some keys below `large` until `is_done` returns true. It gets the number of bytes that
 /// were acknowledged. The values are zeros, which an archive omits.
 pub(crate) fn flood_until(ensemble: &TestEnsemble, mut is_done: impl FnMut(u64) -> bool) {
-    /// Also ends the writers if the test panics.
-    struct StopOnDrop<'a>(&'a AtomicBool);
-
-    impl Drop for StopOnDrop<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, Ordering::Relaxed);
-        }
-    }
-
     let (written_bytes, must_stop) = (AtomicU64::new(0), AtomicBool::new(false));
     let write = |mut client: Client, first_key: usize| {
         let numbers = (first_key..).step_by(WRITER_COUNT);
@@ -37,7 +29,8 @@ pub(crate) fn flood_until(ensemble: &TestEnsemble, mut is_done: impl FnMut(u64) 
         }
     };
     thread::scope(|scope| {
-        let _stop = StopOnDrop(&must_stop);
+        // The scope waits for its threads, so they must stop after a panic too.
+        let _stop = DropGuard::new(&must_stop, |flag| flag.store(true, Ordering::Relaxed));
         for first_key in 0..WRITER_COUNT {
             let client = ensemble.client();
             scope.spawn(move || write(client, first_key));

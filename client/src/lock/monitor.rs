@@ -6,6 +6,7 @@ use super::request::LockRequest;
 use crate::error::ClientError;
 use crate::shared_client::SharedClient;
 use crate::trace::Hook;
+use std::mem::DropGuard;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 use std::thread;
@@ -47,15 +48,6 @@ struct KeyState {
     waker: Option<Waker>,
 }
 
-/// Ends the waits of the guard when the thread ends, even after a panic.
-struct StopOnDrop(Arc<KeyMonitor>);
-
-impl Drop for StopOnDrop {
-    fn drop(&mut self) {
-        self.0.stop();
-    }
-}
-
 impl KeyMonitor {
     /// Starts the thread. It runs until [`KeyMonitor::stop`], or until it has nothing left to do.
     pub(super) fn start(
@@ -73,10 +65,11 @@ impl KeyMonitor {
             waker: None,
         });
         let monitor = Arc::new(Self { request, loss_policy, state, state_changed: Condvar::new() });
-        let guard = StopOnDrop(Arc::clone(&monitor));
+        // The waits of the lock must end with the thread, even after a panic.
+        let guard = DropGuard::new(Arc::clone(&monitor), |monitor| drop(monitor.stop()));
         thread::Builder::new()
             .name("zabkeeper lock".to_owned())
-            .spawn(move || guard.0.run())
+            .spawn(move || guard.run())
             .map_err(ClientError::from_spawn_error)?;
         Ok(monitor)
     }

@@ -214,6 +214,7 @@ impl Resolver {
 mod tests {
     use super::*;
     use mio::{Events, Poll, Token};
+    use std::assert_matches;
     use std::sync::Mutex;
     use std::thread;
 
@@ -280,7 +281,7 @@ mod tests {
             assert!(resolver.resolve("good:1", ConnId::new(conn), 0).is_none());
             poll.poll(&mut Events::with_capacity(1), Some(POLL_TIMEOUT)).unwrap();
             let results = resolver.take_results();
-            assert!(matches!(&results[..], [(_, 0, Ok(addrs))] if addrs.len() == 1));
+            assert_matches!(&results[..], [(_, 0, Ok(addrs))] if addrs.len() == 1);
         }
     }
 
@@ -308,8 +309,8 @@ mod tests {
             results = resolver.take_results();
         }
         let old_addrs = fake_lookup("good:1").unwrap();
-        assert!(matches!(&results[..], [(conn, 0, Ok(addrs))]
-            if *conn == ConnId::new(2) && *addrs == old_addrs));
+        assert_matches!(&results[..], [(conn, 0, Ok(addrs))]
+            if *conn == ConnId::new(2) && *addrs == old_addrs);
         assert_eq!(resolver.time_until_fallback(), None);
         assert_eq!(resolver.resolve("good:1", ConnId::new(3), 0).unwrap().unwrap(), old_addrs);
 

@@ -143,6 +143,7 @@ pub fn expect_unchanged(current: Option<&KeyValue>) -> ExpectedState {
 mod tests {
     use super::*;
     use crate::Operations;
+    use std::assert_matches;
     use std::mem;
     use zabkeeper_core::api::{
         Acl, AclEntry, Permissions, RejectReason, Response, Secret, SessionSeq,
@@ -284,7 +285,7 @@ mod tests {
             let value = b"b".as_slice().into();
             let cas =
                 client.compare_and_set_with_ttl(&path("a"), ExpectedState::Absent, value, TTL);
-            assert!(matches!(cas, Ok(CasResult::Differs(_))), "{cas:?}");
+            assert_matches!(cas, Ok(CasResult::Differs(_)));
             assert_eq!(client.read_key("a"), before);
         }
     }
@@ -342,9 +343,9 @@ mod tests {
             client.compare_and_set_with_ttl(&path("lock"), expected, value, TTL).unwrap()
         };
         let owner = |name: &str| ExpectedState::Value(name.as_bytes().into());
-        assert!(matches!(attempt(ExpectedState::Absent, "a"), CasResult::Done(_)));
-        assert!(matches!(attempt(ExpectedState::Absent, "b"), CasResult::Differs(_)));
-        assert!(matches!(attempt(owner("a"), "a"), CasResult::Done(_)));
+        assert_matches!(attempt(ExpectedState::Absent, "a"), CasResult::Done(_));
+        assert_matches!(attempt(ExpectedState::Absent, "b"), CasResult::Differs(_));
+        assert_matches!(attempt(owner("a"), "a"), CasResult::Done(_));
         let CasResult::Differs(read) = attempt(owner("b"), "b") else { panic!("a has the lock") };
         assert_eq!(read.answer.unwrap().value.unwrap().as_slice(), b"a");
     }

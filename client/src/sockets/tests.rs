@@ -4,6 +4,7 @@ use super::node_socket::HANDSHAKE_ID;
 use super::*;
 use crate::net::resolver::LookupResult;
 use crate::{Client, Operations};
+use std::assert_matches;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::mpsc::channel;
@@ -135,7 +136,7 @@ fn open_connection() -> (SocketSet, TcpStream) {
     sockets.connect(CONN_ID, 0);
     let (mut stream, _) = node.accept().unwrap();
     stream.write_all(&encoded_reply(HANDSHAKE_ID)).unwrap();
-    assert!(matches!(next_event(&mut sockets), SocketEvent::Connected(CONN_ID, _)));
+    assert_matches!(next_event(&mut sockets), SocketEvent::Connected(CONN_ID, _));
     (sockets, stream)
 }
 
@@ -170,7 +171,7 @@ fn reconnect_does_not_start_with_unresponsive_address() {
     let mut sockets = SocketSet::open(&options, &MemberCache::new()).unwrap();
     let mut addrs = VecDeque::from([dead, alive]);
     sockets.connect_least_recently_tried(CONN_ID, 0, addrs.clone());
-    assert!(matches!(next_event(&mut sockets), SocketEvent::Connected(CONN_ID, _)));
+    assert_matches!(next_event(&mut sockets), SocketEvent::Connected(CONN_ID, _));
     sockets.endpoints.sort_by_least_recently_tried(0, &mut addrs);
     assert_eq!(addrs, [alive, dead]);
 }
@@ -182,13 +183,13 @@ fn a_part_of_a_reply_is_reported_as_progress() {
     let reply = encoded_reply(1);
     let (first, rest) = reply.split_at(reply.len() / 2);
     stream.write_all(first).unwrap();
-    assert!(matches!(next_event(&mut sockets), SocketEvent::Progress(CONN_ID)));
+    assert_matches!(next_event(&mut sockets), SocketEvent::Progress(CONN_ID));
     assert!(sockets.wait(Some(Duration::ZERO)).unwrap().is_empty());
     stream.write_all(rest).unwrap();
-    assert!(matches!(
+    assert_matches!(
         next_event(&mut sockets),
         SocketEvent::Event(Event::Received { conn: CONN_ID, .. })
-    ));
+    );
 }
 
 #[test]
@@ -209,13 +210,14 @@ fn requests_make_progress_only_if_the_node_receives_them() {
     // Simulate a slow link.
     thread::sleep(Duration::from_millis(500));
     thread::spawn(move || io::copy(&mut stream, &mut io::sink()));
-    assert!(matches!(next_event(&mut sockets), SocketEvent::Progress(CONN_ID)));
+    assert_matches!(next_event(&mut sockets), SocketEvent::Progress(CONN_ID));
     while sockets.conns.get(&CONN_ID).unwrap().conn.unsent_len() > 0 {
         next_event(&mut sockets);
     }
     let events = sockets.wait(Some(Duration::ZERO)).unwrap();
-    assert!(
-        matches!(events[..], [SocketEvent::Progress(CONN_ID)]),
+    assert_matches!(
+        events[..],
+        [SocketEvent::Progress(CONN_ID)],
         "the kernel may still be sending"
     );
 }
@@ -247,7 +249,7 @@ fn fail_fast_client_reconnects_when_node_recovers() {
     let addr = TcpListener::bind("127.0.0.77:0").unwrap().local_addr().unwrap();
     let mut client = fail_fast_client(&[addr]);
     let mut get = || client.get(&Path::root(), ReadLevel::Linearizable);
-    assert!(matches!(get(), Err(ClientError::Unreachable(_))));
+    assert_matches!(get(), Err(ClientError::Unreachable(_)));
     let node = TcpListener::bind(addr).unwrap();
     thread::spawn(move || node.incoming().flatten().for_each(serve));
     assert_eq!(get().unwrap().answer, None);
@@ -286,7 +288,7 @@ fn foreign_server_does_not_mask_unreachable_error() {
         }
     });
     let read = fail_fast_client(&endpoints).get(&Path::root(), ReadLevel::Linearizable);
-    assert!(matches!(read, Err(ClientError::Unreachable(_))), "{read:?}");
+    assert_matches!(read, Err(ClientError::Unreachable(_)));
     let read = fail_fast_client(&endpoints[..1]).get(&Path::root(), ReadLevel::Linearizable);
-    assert!(matches!(read, Err(ClientError::Invalid(_))), "{read:?}");
+    assert_matches!(read, Err(ClientError::Invalid(_)));
 }

@@ -13,6 +13,7 @@ use crate::{
 };
 use rcgen::date_time_ymd;
 use rustls::{HandshakeKind, ServerConfig, ServerConnection, StreamOwned};
+use std::assert_matches;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, channel};
@@ -108,7 +109,7 @@ fn assert_all_clients_report(options: &Options, cause: &str) {
         assert!(error.is_denial() && error.to_string().contains(cause), "{error}");
     }
     let error = kv::Client::open(options.clone()).unwrap().get("a").unwrap_err();
-    assert!(matches!(&error, kv::Error::Authentication(text) if text.contains(cause)), "{error}");
+    assert_matches!(&error, kv::Error::Authentication(text) if text.contains(cause), "{error}");
     assert!(started_at.elapsed() < TIMEOUT);
 }
 
@@ -211,7 +212,7 @@ fn a_denial_outweighs_the_errors_of_other_addresses() {
     let dir = ca.client_dir();
     let mut client = Client::open(options("name:1").tls(dir.tls())).unwrap();
     client.sockets.resolver = Resolver::with_lookup_fn(client.sockets.waker(), lookup);
-    assert!(matches!(client.status(), Err(ClientError::Tls(_))));
+    assert_matches!(client.status(), Err(ClientError::Tls(_)));
 }
 
 #[test]
@@ -234,7 +235,7 @@ fn with_a_foreign_ca_the_dialled_host_is_checked() {
     let (by_address, _) = start_node(ca.server_config(&ca.issue("a,127.0.0.1", |_| {})));
     get(options(&by_address).tls(dir.tls())).unwrap();
     let (by_name, _) = start_node(ca.server_config(&ca.issue("zk.example", |_| {})));
-    assert!(matches!(get(options(&by_name).tls(dir.tls())), Err(ClientError::Tls(_))));
+    assert_matches!(get(options(&by_name).tls(dir.tls())), Err(ClientError::Tls(_)));
     get(options(&by_name).tls(dir.tls().server_name("ZK.example").unwrap())).unwrap();
     let addr = by_name.parse().unwrap();
     let poll = mio::Poll::new().unwrap();

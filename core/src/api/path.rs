@@ -62,7 +62,7 @@ impl Path {
 
     /// Parses a path. A leading `/` is optional.
     pub fn parse(text: &str) -> Result<Self, PathError> {
-        let text = text.strip_prefix('/').unwrap_or(text);
+        let text = text.trim_prefix('/');
         check_segments(text, b'/')?;
         Ok(Self(Arc::from(text)))
     }

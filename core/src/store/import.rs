@@ -374,6 +374,7 @@ fn count_children(nodes: &[(Key, Node)]) -> Result<Vec<u64>, ImportError> {
 mod tests {
     use super::*;
     use crate::api::{AclEntry, Permissions, ZkId};
+    use core::assert_matches;
 
     fn acl(id: &str) -> Acl {
         let id = ZkId::imported("sasl", id);
@@ -389,7 +390,7 @@ mod tests {
 
         let [small, huge] = [1, MAX_VALUE_BYTES].map(|bytes| acl(&"c".repeat(bytes)));
         let results = [&small, &huge].map(|acl| builder.intern_acl(acl));
-        assert!(matches!(results, [Ok(_), Err(ImportError::AclTooLarge(_))]));
+        assert_matches!(results, [Ok(_), Err(ImportError::AclTooLarge(_))]);
         // Another encoding would now get another id.
         builder.acl_ids_by_encoding.clear();
         assert_eq!([small, huge].map(|acl| builder.intern_acl(&acl)), results);

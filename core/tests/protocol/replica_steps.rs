@@ -1,6 +1,7 @@
 //! Checks how a replica handles requests: it does a limited amount of work in each step, and cleans
 //! up after cancelled requests.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use zabkeeper_core::api::{Command, Path, Query, Response, Secret, SessionCommand};
@@ -216,7 +217,7 @@ fn a_step_applies_a_limited_number_of_entries() {
     let request_ids: Vec<u64> = answered.iter().map(|(request_id, _)| request_id.get()).collect();
     assert_eq!(request_ids, (first..=first + 40).collect::<Vec<_>>(), "in their order");
     let Some((_, ReplicaResult::Done { answer, .. })) = answered.last() else { panic!("a read") };
-    assert!(matches!(answer, Response::KeyValue(Some(_))));
+    assert_matches!(answer, Response::KeyValue(Some(_)));
 }
 
 #[test]
@@ -346,8 +347,9 @@ fn unknown_commands_are_refused_before_they_are_logged() {
     let last = node.replica.status().last;
     let input = node.make_requests([Request::Write([2, 1].as_slice().into())]);
     let refused = node.handle_input(input);
-    assert!(
-        matches!(refused[..], [(_, ReplicaResult::Refused(RefuseReason::Unsupported))]),
+    assert_matches!(
+        refused[..],
+        [(_, ReplicaResult::Refused(RefuseReason::Unsupported))],
         "{refused:?}"
     );
     assert_eq!(node.replica.status().last, last);

@@ -7,6 +7,7 @@ mod zookeeper_seeds;
 
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
@@ -99,7 +100,7 @@ fn logs_of_zookeeper_commands_reach_the_tree() {
             tree.apply(meta, &command.encode())
         });
         let first_write = responses.nth(1).unwrap();
-        assert!(matches!(first_write, Response::ZooKeeper(ZkResponse::Written(Ok(_)))), "{log:?}");
+        assert_matches!(first_write, Response::ZooKeeper(ZkResponse::Written(Ok(_))), "{log:?}");
     }
 }
 

@@ -6,6 +6,7 @@ use crate::fast_path::payloads;
 use crate::frame::{self, Kind};
 use crate::{DecodeError, client, peer, record, wire};
 use prost::Message as _;
+use std::assert_matches;
 use zabkeeper_core::api::{
     AccessQuery, CallerId, Command, CommandError, Op, Path, PathError, Query, Refusal,
     RequestResult, Response, VerifiedIdentity,
@@ -334,6 +335,6 @@ fn requests_that_name_their_own_caller_cannot_be_encoded() {
     ] {
         let request =
             wire::ClientRequest::from(&client::ClientRequest { id: 7, timeout_ms: 1, op });
-        assert!(matches!(request_decode_error(request.op), DecodeError::Missing(_)));
+        assert_matches!(request_decode_error(request.op), DecodeError::Missing(_));
     }
 }

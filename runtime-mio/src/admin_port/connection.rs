@@ -38,7 +38,7 @@ pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum age at which a connection still accepts requests.
 const MAX_KEEPALIVE_AGE: Duration = Duration::from_secs(300);
 /// Additional time for a request that is still running at this age, such as a large backup.
-const IN_FLIGHT_REQUEST_GRACE_PERIOD: Duration = Duration::from_secs(24 * 3600);
+const IN_FLIGHT_REQUEST_GRACE_PERIOD: Duration = Duration::from_hours(24);
 const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Longer than [`DISCONNECT_CHECK_INTERVAL`], because hundreds of streams may be open all day.
 const STREAM_DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_millis(250);

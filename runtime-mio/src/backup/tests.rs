@@ -3,6 +3,7 @@
 use super::*;
 use crate::config::ServerConfig;
 use crate::storage::{self, OpenError};
+use std::assert_matches;
 use std::cell::Cell;
 use std::sync::Arc;
 use zabkeeper_core::api::{Command, Path};
@@ -55,7 +56,7 @@ fn no_node_starts_in_a_directory_until_its_restore_has_succeeded() {
     let config = config(dir.path());
     let file = backup_with_value("one");
     let error = restore_changing_file(&file, &file[..file.len() - 1], &config).unwrap_err();
-    assert!(matches!(error, RestoreFailure::Backup(_)), "{error}");
+    assert_matches!(error, RestoreFailure::Backup(_), "{error}");
 
     let bootstrap = storage::BootstrapConfig {
         node: config.node,
@@ -66,7 +67,7 @@ fn no_node_starts_in_a_directory_until_its_restore_has_succeeded() {
     };
     let open = || storage::open(&config.data_dir, &config.storage, &bootstrap);
     let error = open().map(|_| ()).unwrap_err();
-    assert!(matches!(error, OpenError::Partial(_)), "{error}");
+    assert_matches!(error, OpenError::Partial(_), "{error}");
     assert!(StoppedNode::open(&config.data_dir).is_err());
 
     let restored = restore_changing_file(&file, &file, &config).unwrap();
@@ -74,7 +75,7 @@ fn no_node_starts_in_a_directory_until_its_restore_has_succeeded() {
     let mut items = open().unwrap().items;
     assert!(items.next_element().unwrap().is_some());
     let error = restore_changing_file(&file, &file, &config).unwrap_err();
-    assert!(matches!(error, RestoreFailure::Used(_)), "{error}");
+    assert_matches!(error, RestoreFailure::Used(_), "{error}");
 }
 
 #[test]
@@ -84,7 +85,7 @@ fn a_backup_that_is_replaced_during_the_restore_is_refused() {
     let error =
         restore_changing_file(&backup_with_value("one"), &backup_with_value("two"), &config)
             .unwrap_err();
-    assert!(matches!(error, RestoreFailure::Backup(BackupError::Changed)), "{error}");
+    assert_matches!(error, RestoreFailure::Backup(BackupError::Changed), "{error}");
     assert!(!config.data_dir.exists());
 }
 
@@ -101,6 +102,6 @@ fn a_backup_that_is_overwritten_after_its_header_was_read_is_refused() {
         [writer.encode_header(&header), writer.encode_elements(&items), writer.encode_trailer()]
             .concat();
     let error = restore_changing_file(&first, &mixed, &config).unwrap_err();
-    assert!(matches!(error, RestoreFailure::Backup(BackupError::Changed)), "{error}");
+    assert_matches!(error, RestoreFailure::Backup(BackupError::Changed), "{error}");
     restore_changing_file(&first, &first, &config).unwrap();
 }

@@ -70,7 +70,7 @@ impl Subject {
 }
 
 fn check_host(host: &str) -> Result<(), CertsError> {
-    let name = host.strip_prefix("*.").unwrap_or(host);
+    let name = host.trim_prefix("*.");
     let is_valid = match ServerName::try_from(name) {
         Ok(ServerName::DnsName(_)) => !name.ends_with('.'),
         Ok(_) => name == host,

@@ -3,6 +3,7 @@ use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
+use std::assert_matches;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -67,7 +68,7 @@ fn invalid_and_reserved_names_are_refused() {
     let reserved = ["admin.user.main.zabkeeper.internal", "*.B.Zabkeeper.Internal"];
     for host in ["", "a:4213", "a b", "*", "*.10.0.0.1", "a.", reserved[0], reserved[1]] {
         let result = authority.issue_node(&[host], Validity::node());
-        assert!(matches!(result, Err(CertsError::InvalidInput(_))), "{host}");
+        assert_matches!(result, Err(CertsError::InvalidInput(_)), "{host}");
     }
     assert!(authority.issue_client("a.user", Validity::client()).is_err());
     assert!(Authority::create("Main").is_err());
@@ -107,7 +108,7 @@ fn a_key_with_the_certificate_of_another_authority_is_refused() {
     let authority = Authority::create("main").unwrap();
     let key = authority.issue_node(&[], Validity::node()).unwrap().key_pem;
     fs::write(dir.path().join(CA_KEY_FILE), key + &authority.ca_pem()).unwrap();
-    assert!(matches!(Authority::load(dir.path()), Err(CertsError::InvalidFile(..))));
+    assert_matches!(Authority::load(dir.path()), Err(CertsError::InvalidFile(..)));
 }
 
 #[test]

@@ -5,9 +5,9 @@ use rcgen::CertificateParams;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use zabkeeper_client::parts::tls::CertificateInfo;
 
-const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const YEAR: Duration = Duration::from_hours(365 * 24);
 /// A machine whose clock is this far behind still accepts a new certificate.
-const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60 * 60);
+const MAX_CLOCK_SKEW: Duration = Duration::from_hours(1);
 /// X.509 cannot express a time after the year 9999.
 const MAX_UNIX_TIME: Duration = Duration::from_secs(253_402_300_799);
 

@@ -82,7 +82,7 @@ fn split_host_port(text: &str) -> Result<(&str, u16), &'static str> {
     if host.is_empty() {
         return Err("the host is missing, and others must be able to reach it");
     }
-    let unbracketed = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
+    let unbracketed = host.strip_circumfix('[', ']');
     if unbracketed.is_none() && host.contains(':') {
         return Err("an IPv6 address needs brackets, such as \"[::1]:5001\"");
     }

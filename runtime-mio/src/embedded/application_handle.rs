@@ -19,7 +19,7 @@ use zabkeeper_core::types::{NodeId, Payload, ReadLevel};
 use zabkeeper_core::zab::Status;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
-pub(super) const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
+pub(super) const MAX_TIMEOUT: Duration = Duration::from_hours(24);
 const OBSERVATION_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Sends calls to an [`ApplicationNode`](super::ApplicationNode), from any thread. The methods work

@@ -5,7 +5,7 @@ use jiff::fmt::friendly::SpanParser;
 use std::time::Duration;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 const MAX_DURATION: Duration = Duration::from_millis(u64::MAX);
 
 /// Parses a time limit, or the duration of a measurement.

@@ -41,7 +41,7 @@ fn parse_lines(text: &str) -> Result<Txn, String> {
     let mut txn = Txn::default();
     for (number, line) in (1..).zip(text.lines()) {
         // `lines` does not remove the carriage return of a last line that has no newline.
-        let line = line.strip_suffix('\r').unwrap_or(line);
+        let line = line.trim_suffix('\r');
         if line.trim().is_empty() || line.trim_start().starts_with('#') {
             continue;
         }
@@ -223,6 +223,7 @@ fn parse_create_mode(words: &[&str]) -> Result<CreateMode, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[test]
     fn line_format_parses_one_step_per_line() {
@@ -277,9 +278,7 @@ mod tests {
     fn a_new_key_can_have_any_time_to_live() {
         for (time, millis) in [("90", 90_000), ("7d", 604_800_000), ("500ms", 500), ("0", 0)] {
             let step = first_step(&format!("then add a b ttl {time}"));
-            assert!(
-                matches!(step, Step::Add { mode: CreateMode::TtlMillis(actual), .. } if actual == millis)
-            );
+            assert_matches!(step, Step::Add { mode: CreateMode::TtlMillis(actual), .. } if actual == millis);
         }
     }
 

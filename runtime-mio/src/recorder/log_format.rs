@@ -141,7 +141,7 @@ impl LogDecoder {
             && ensemble.len() <= MAX_ENSEMBLE_ID_BYTES;
         let mark = Mark::decode(&mark).filter(|mark| is_valid && mark.revision() == revision);
         let mark = mark.ok_or_else(|| damaged("the file does not begin at this revision"))?;
-        let ensemble = String::from_utf8_lossy(&ensemble).into_owned();
+        let ensemble = String::from_utf8_lossy_owned(ensemble);
         let segments = SegmentReader::new(segments_dir(path.parent().unwrap_or(path), revision));
         Ok(Some(Self {
             path: path.to_owned(),

@@ -173,7 +173,7 @@ mod tests {
         assert!(log.earliest_flush_at > started_at);
 
         // The writer would be in this state if that flush had taken an hour.
-        log.earliest_flush_at += Duration::from_secs(3600);
+        log.earliest_flush_at += Duration::from_hours(1);
         append_command(&mut log, &mut dir, MAX_UNFLUSHED_BYTES);
         assert!(log.unflushed_bytes >= MAX_UNFLUSHED_BYTES);
         assert!(log.durable() < log.end().position.txid);

@@ -120,7 +120,7 @@ impl NamePolicy {
 /// The ensemble in the first default name of a node.
 pub(super) fn find_ensemble(names: &[String]) -> Option<&str> {
     names.iter().find_map(|name| {
-        let ensemble = name.strip_prefix("node.")?.strip_suffix(RESERVED_SUFFIX)?;
+        let ensemble = name.strip_circumfix("node.", RESERVED_SUFFIX)?;
         AccessName::parse(ensemble).is_ok().then_some(ensemble)
     })
 }

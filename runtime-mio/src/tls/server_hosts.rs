@@ -58,12 +58,12 @@ fn union_of(sources: &BTreeMap<HostSource, BTreeSet<String>>) -> BTreeSet<String
 
 /// The form in which hosts are compared. `None` for `0.0.0.0` and `::`, which name no machine.
 pub(super) fn normalize_host(host: &str) -> Option<String> {
-    let unbracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let unbracketed = host.strip_circumfix('[', ']');
     if let Ok(ip) = unbracketed.unwrap_or(host).parse::<IpAddr>() {
         let ip = ip.to_canonical();
         return (!ip.is_unspecified()).then(|| ip.to_string());
     }
-    let name = host.strip_suffix('.').unwrap_or(host);
+    let name = host.trim_suffix('.');
     (!name.is_empty()).then(|| name.to_ascii_lowercase())
 }
 

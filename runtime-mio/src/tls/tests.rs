@@ -13,6 +13,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, ClientConnection};
+use std::assert_matches;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -182,18 +183,18 @@ fn embedded_node_changes_its_mode_and_keeps_the_zookeeper_port_out_of_require() 
         let options = options.with_tls(config.clone().with_mode(mode));
         Server::start_bound(options, sockets).map(|server| (server, request))
     };
-    assert!(matches!(start(TlsMode::Require, true), Err(StartError::Tls(_))));
+    assert_matches!(start(TlsMode::Require, true), Err(StartError::Tls(_)));
     let (server, _) = start(TlsMode::Allow, true).unwrap();
     assert!(server.handle().tls().unwrap().set_mode(TlsMode::Require).is_err());
     drop(server);
 
     let (server, endpoint) = start(TlsMode::Allow, false).unwrap();
     let status = |connector: Connector| connector.request_once(&endpoint, Op::Status, TIMEOUT);
-    assert!(matches!(status(Connector::default()), Ok(RequestResult::Done { .. })));
+    assert_matches!(status(Connector::default()), Ok(RequestResult::Done { .. }));
     let tls = server.handle().tls().unwrap().clone();
     tls.set_mode(TlsMode::Require).unwrap();
     assert_eq!(status(Connector::default()).unwrap(), RequestResult::Refused(Refusal::TlsRequired));
-    assert!(matches!(status(tls.connector()), Ok(RequestResult::Done { .. })));
+    assert_matches!(status(tls.connector()), Ok(RequestResult::Done { .. }));
 }
 
 /// A handshake thread with a listener.

@@ -6,6 +6,7 @@ use crate::support::{
     RawClient, TestEnsemble, encode_request, eventually, get_op, send_until_closed, set_op,
     value_of,
 };
+use std::assert_matches;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use zabkeeper_core::api::{Op, OperatorRequest, RequestResult, Response};
@@ -54,10 +55,10 @@ fn invalid_tcp_input_is_counted_and_node_keeps_serving() {
     ensemble.set(0, "kept", b"before");
     let addrs = ensemble.addrs[0];
     let mut other = RawClient::connect(addrs.request);
-    assert!(matches!(
+    assert_matches!(
         other.call(1, set_op("other", b"1")),
         RequestResult::Done { response: Response::Written(_), .. }
-    ));
+    );
 
     let from_client = encode_request(7, set_op("never", b"this is cut or damaged"));
     let mut from_peer = Vec::new();
@@ -147,15 +148,15 @@ fn an_invalid_request_is_refused_and_the_connection_stays_open() {
     conn.stream.write_all(&bytes).unwrap();
     let reply = conn.receive();
     assert_eq!(reply.id, 5);
-    assert!(matches!(reply.result, RequestResult::Invalid(_)), "{reply:?}");
-    assert!(matches!(
+    assert_matches!(reply.result, RequestResult::Invalid(_), "{reply:?}");
+    assert_matches!(
         conn.call(6, set_op("a", b"b")),
         RequestResult::Done { response: Response::Written(_), .. }
-    ));
+    );
     assert_eq!(ensemble.counter_value(0, "client.invalid"), 1);
     // Only a node that waits to be added accepts this request.
     let result = conn.call(7, Op::Operator(Box::new(OperatorRequest::Identify)));
-    assert!(matches!(result, RequestResult::Invalid(_)), "{result:?}");
+    assert_matches!(result, RequestResult::Invalid(_));
     assert_eq!(ensemble.counter_value(0, "client.invalid"), 2);
     ensemble.stop();
 }

@@ -6,6 +6,7 @@ use crate::support::{
     use_default_timeouts, value_of,
 };
 use socket2::SockRef;
+use std::assert_matches;
 use std::io::{Read, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -69,10 +70,10 @@ fn a_half_closed_client_still_gets_its_replies() {
     conn.send(1, set_op("other", b"w"));
     conn.send(2, local_get_op("k"));
     conn.stream.shutdown(std::net::Shutdown::Write).unwrap();
-    assert!(matches!(
+    assert_matches!(
         conn.receive().result,
         RequestResult::Done { response: Response::Written(_), .. }
-    ));
+    );
     assert_eq!(value_of(conn.receive().result), Some(b"v".to_vec()));
     let mut rest = Vec::new();
     assert_eq!(conn.stream.read_to_end(&mut rest).unwrap(), 0);
@@ -94,10 +95,7 @@ fn closing_connections_does_not_keep_session_alive() {
     let connect = |id| {
         let mut conn = RawClient::connect(ensemble.addrs[0].request);
         let alive = conn.call(id, read(Query::Session(session.attachment)));
-        assert!(
-            matches!(alive, RequestResult::Done { response: Response::Session(Ok(_)), .. }),
-            "{alive:?}"
-        );
+        assert_matches!(alive, RequestResult::Done { response: Response::Session(Ok(_)), .. });
         conn
     };
     let conns: Vec<RawClient> = (0..200).map(connect).collect();
@@ -140,10 +138,7 @@ fn burst_of_clients_over_limit_still_gets_status() {
     let server = Server::start_with_sockets(config, sockets).unwrap();
     for conn in &mut conns {
         let result = conn.receive().result;
-        assert!(
-            matches!(result, RequestResult::Done { response: Response::Status(_), .. }),
-            "{result:?}"
-        );
+        assert_matches!(result, RequestResult::Done { response: Response::Status(_), .. });
     }
     server.stop();
     assert_eq!(server.wait().exit_code(), 0);
@@ -161,10 +156,10 @@ fn a_client_that_never_reads_is_dropped_and_delays_no_other() {
     let mut id = 0;
     eventually("the stuck client is dropped", || {
         id += 1;
-        assert!(matches!(
+        assert_matches!(
             other.call(id, set_op("k", b"v")),
             RequestResult::Done { response: Response::Written(_), .. }
-        ));
+        );
         ensemble.counter_value(0, "client.stuck") == 1
     });
     ensemble.stop();
@@ -221,10 +216,10 @@ fn list_pages_are_built_only_as_clients_read_replies() {
         .collect();
     let started_at = Instant::now();
     for id in 1000..1020 {
-        assert!(matches!(
+        assert_matches!(
             conn.call(id, set_op("k", b"v")),
             RequestResult::Done { response: Response::Written(_), .. }
-        ));
+        );
     }
     assert!(started_at.elapsed() < STEP_TIMEOUT, "others waited {:?}", started_at.elapsed());
     let reader = non_readers.last_mut().unwrap();
@@ -280,7 +275,7 @@ fn a_flood_on_one_connection_does_not_starve_another() {
         let mut slowest = Duration::ZERO;
         for id in 0..100 {
             let started_at = Instant::now();
-            assert!(matches!(light_client.call(id, local_get_op("k")), RequestResult::Done { .. }));
+            assert_matches!(light_client.call(id, local_get_op("k")), RequestResult::Done { .. });
             slowest = slowest.max(started_at.elapsed());
         }
         stop.store(true, Ordering::Relaxed);
@@ -295,10 +290,10 @@ fn oversized_value_is_refused_and_connection_stays_usable() {
     let mut conn = RawClient::connect(ensemble.addrs[0].request);
     let refused = conn.call(1, set_op("k", &[1; 2 << 10]));
     assert_eq!(refused, RequestResult::Refused(Refusal::TooLarge));
-    assert!(matches!(
+    assert_matches!(
         conn.call(2, set_op("k", b"small")),
         RequestResult::Done { response: Response::Written(_), .. }
-    ));
+    );
     ensemble.stop();
 }
 

@@ -6,6 +6,7 @@ use crate::support::{
     get_op, is_serving, local_get_op, membership_of, node_config, set_op, use_default_timeouts,
     value_of,
 };
+use std::assert_matches;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
@@ -326,7 +327,7 @@ fn a_failed_start_has_a_reason_and_an_exit_code() {
     let mut port_in_use = node_config(&ensemble.dir, 1, &ensemble.membership, &loopback_sockets());
     port_in_use.request_addr = ensemble.addrs[0].request.to_string();
     let error = Server::start(port_in_use).unwrap_err();
-    assert!(matches!(error, StartError::Bind { .. }), "{error}");
+    assert_matches!(error, StartError::Bind { .. }, "{error}");
     assert_eq!(error.exit_code(), 1);
     assert!(error.to_string().contains("another process uses the port"), "{error}");
 

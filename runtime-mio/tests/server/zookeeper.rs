@@ -5,6 +5,7 @@ use crate::support::{
     node_config, send_until_closed,
 };
 use crate::zookeeper_client::{ZkClient, create_request, send_word, set_request};
+use std::assert_matches;
 use std::io::Write;
 use std::net::TcpListener;
 use zabkeeper_core::api::{self, RequestResult, ZkError, ZkEventKind};
@@ -103,7 +104,7 @@ fn largest_packets_are_executed_or_get_an_error() {
     client.call(&Request::Auth { scheme: "digest".into(), credentials });
     // The rest of the packet is the header, the path, the length of the data, and the version.
     let data = vec![7; MAX_PACKET_BYTES - 22];
-    assert!(matches!(client.call(&set_request("/a", &data)), Response::Stat(_)));
+    assert_matches!(client.call(&set_request("/a", &data)), Response::Stat(_));
     assert_eq!(ensemble.get(1, "a").unwrap(), data);
 
     let checks = vec![Request::Check { path: "/a".into(), version: -1 }; MAX_PACKET_BYTES / 20];
@@ -136,7 +137,7 @@ fn low_limits_are_reported_with_their_settings() {
     let addr = ensemble.zookeeper_addr(0);
     let mut client = ZkClient::connect(addr);
     let mut native = RawClient::connect(ensemble.addrs[0].request);
-    assert!(matches!(native.call(1, get_op("a")), RequestResult::Done { .. }));
+    assert_matches!(native.call(1, get_op("a")), RequestResult::Done { .. });
     assert!(ZkClient::try_connect(addr).is_none(), "the ports share their slots");
     assert_eq!(send_word(addr, "ruok"), "imok");
     assert!(ensemble.has_logged(0, "2 (Limits.Clients)"));
@@ -193,7 +194,7 @@ fn super_user_passes_every_acl() {
         .call(&Request::Create(Create { acl, ..Create::new("/a", None, CreateFlags::Persistent) }));
     assert_eq!(client.call(&set_request("/a", b"")), Response::Error(ZkError::NoAuth.code()));
     client.call(&Request::Auth { scheme: "digest".into(), credentials: b"super:secret".into() });
-    assert!(matches!(client.call(&set_request("/a", b"")), Response::Stat(_)));
+    assert_matches!(client.call(&set_request("/a", b"")), Response::Stat(_));
     ensemble.stop();
 }
 

@@ -5,6 +5,7 @@ use crate::support::{
     STEP_TIMEOUT, TestEnsemble, rerun_test_in_own_process, resident_bytes, use_default_timeouts,
 };
 use crate::zookeeper_client::{ZkClient, create_request, set_request};
+use std::assert_matches;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -113,7 +114,7 @@ fn flood_causes_no_election_and_stays_within_the_memory_limits() {
             }
         });
         while Instant::now() < deadline {
-            assert!(matches!(bystander.call(&set_request("/", b"")), Response::Stat(_)));
+            assert_matches!(bystander.call(&set_request("/", b"")), Response::Stat(_));
             let client_bytes = gauge_value(&ensemble, leader, Gauge::ClientMemory);
             let watch_bytes = gauge_value(&ensemble, leader, Gauge::ZooKeeperWatchMemory);
             assert!(client_bytes < CLIENT_MEMORY_BYTES * 3 / 2, "{client_bytes} bytes for clients");

@@ -2,6 +2,7 @@
 
 use crate::support::{TestEnsemble, eventually, use_default_timeouts};
 use crate::zookeeper_client::{ZkClient, create_request, set_request};
+use std::assert_matches;
 use std::net::SocketAddr;
 use zabkeeper_zookeeper::client::{CreateFlags, Request, Response};
 
@@ -66,7 +67,7 @@ fn more_pipelined_writes_than_the_replica_queues_wait_instead_of_failing() {
     }
     for client in &mut clients {
         for write in &writes {
-            assert!(matches!(client.receive(write), Response::Stat(_)));
+            assert_matches!(client.receive(write), Response::Stat(_));
         }
     }
     ensemble.stop();

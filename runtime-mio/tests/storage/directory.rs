@@ -2,6 +2,7 @@
 //! reported.
 
 use crate::support::*;
+use std::assert_matches;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -131,9 +132,9 @@ fn directories_of_other_nodes_and_ensembles_are_distinguished() {
     create_dir_with_promise(&dir);
     let options = Options::default();
     let error = open(&dir, &options, &bootstrap(2, 3, 1)).err().unwrap();
-    assert!(matches!(error, OpenError::WrongNode { .. }), "{error}");
+    assert_matches!(error, OpenError::WrongNode { .. }, "{error}");
     let error = open(&dir, &options, &bootstrap(1, 5, 1)).err().unwrap();
-    assert!(matches!(error, OpenError::WrongCluster { .. }), "{error}");
+    assert_matches!(error, OpenError::WrongCluster { .. }, "{error}");
     let text = error.to_string();
     assert!(text.contains("n3 host3:1/host3:2]") && text.contains("n5 host5:1"), "{text}");
     drop(open_node(&dir));
@@ -178,7 +179,7 @@ fn foreign_files_are_ignored_but_missing_journal_is_corruption() {
         let dir = ScratchDir::new("lost-journal");
         fs::write(dir.join(name), "x").unwrap();
         let error = open(&dir, &Options::default(), &bootstrap(1, 3, 1)).err().unwrap();
-        assert!(matches!(error, OpenError::Damaged(_)), "{name}: {error}");
+        assert_matches!(error, OpenError::Damaged(_), "{name}: {error}");
         assert!(error.to_string().contains(name), "{error}");
     }
 }
@@ -219,7 +220,7 @@ fn missing_files_are_named_and_never_recreated() {
         }
         let before = list_files(&copy);
         let error = open(&copy, &Options::default(), &bootstrap(1, 3, 1)).err().unwrap();
-        assert!(matches!(error, OpenError::Damaged(_)), "{removed_file}: {error}");
+        assert_matches!(error, OpenError::Damaged(_), "{removed_file}: {error}");
         assert!(error.to_string().contains("must not vote"), "{error}");
         assert_eq!(list_files(&copy), before, "{removed_file}");
     }
@@ -551,7 +552,7 @@ fn corrupt_last_write_is_detected_after_the_flush_mark() {
         thread::sleep(Duration::from_millis(50));
         fs::remove_dir_all(&*copy).unwrap();
     };
-    assert!(matches!(error, OpenError::Damaged(_)), "{error}");
+    assert_matches!(error, OpenError::Damaged(_), "{error}");
     handle.stop();
 }
 

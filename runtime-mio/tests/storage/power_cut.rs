@@ -7,6 +7,7 @@
 
 use crate::support::*;
 use std::collections::BTreeMap;
+use std::mem::DropGuard;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
@@ -74,7 +75,9 @@ fn check_power_cuts(engine: StorageEngine, disk_bytes: u64) {
     let last = thread::scope(|scope| {
         scope.spawn(|| run_writer(&dir, engine, &progress));
         // When this guard is dropped, it stops the writer, even if a check has failed.
-        let _stop = StopOnDrop(&progress.should_stop);
+        // The scope waits for its threads, so they must stop after a panic too.
+        let _stop =
+            DropGuard::new(&progress.should_stop, |flag| flag.store(true, Ordering::SeqCst));
         (0..POWER_CUT_COUNT)
             .map(|n| simulate_power_cut(n, &outer, &inner_image, &scratch, &progress))
             .last()
@@ -95,14 +98,6 @@ struct RecoveredCounters {
     last_checkpoint: u64,
     /// The newest checkpoint that changed the ballast elements.
     last_large_checkpoint: u64,
-}
-
-struct StopOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::SeqCst);
-    }
 }
 
 /// Creates a file system that contains the image of another file system.

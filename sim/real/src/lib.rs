@@ -28,6 +28,7 @@ mod udp;
 pub use history::{HistoryChecker, RequestCounts, RequestKind, WorkloadRequest};
 pub use resource_usage::{Outage, ProcessUsage, ResourceUsage, UsageSample};
 pub use slow_links::{measure_catch_up, measure_large_write};
+use std::mem::DropGuard;
 
 use client::WorkloadClient;
 use ensemble::Ensemble;
@@ -183,7 +184,8 @@ fn run_under_faults<'a>(
     let stop = AtomicBool::new(false);
     let stop = &stop;
     thread::scope(|scope| {
-        let _stop_on_drop = StopOnDrop(stop);
+        // The scope waits for its threads, so they must stop after a panic too.
+        let _stop = DropGuard::new(stop, |flag| flag.store(true, Ordering::Relaxed));
         let client_threads: Vec<_> = (0..args.clients)
             .map(|index| {
                 let new_client = &new_client;
@@ -213,15 +215,6 @@ fn run_under_faults<'a>(
         }
         verdict
     })
-}
-
-/// Tells the clients to stop when this value is dropped, even after a panic.
-struct StopOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 fn write_artifacts(dir: &Path, history: &History, fault_log: &[String]) -> Result<(), String> {

@@ -76,7 +76,7 @@ impl SlowLinkEnsemble {
         if output.status.success() {
             Ok(())
         } else {
-            Err(String::from_utf8_lossy(&output.stderr).into_owned())
+            Err(String::from_utf8_lossy_owned(output.stderr))
         }
     }
 
@@ -162,7 +162,7 @@ pub fn measure_large_write(
     cluster.wait_until(Duration::from_secs(60), "all nodes have the value", |cluster| {
         let statuses = cluster.statuses();
         statuses.len() == NODE_COUNT
-            && statuses.windows(2).all(|pair| pair[0].applied == pair[1].applied)
+            && statuses.array_windows().all(|[a, b]| a.applied == b.applied)
     })?;
     let epoch_after = cluster.serving_epoch().ok_or("nobody leads in the end")?;
     Ok((elapsed, epoch_after.get() - epoch_before.get()))

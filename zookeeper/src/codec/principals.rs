@@ -60,7 +60,7 @@ pub(super) fn is_distinguished_name(id: &str) -> bool {
 fn is_attribute(text: &str) -> bool {
     let Some((attribute_type, _value)) = text.split_once('=') else { return false };
     let attribute_type = attribute_type.trim().to_ascii_uppercase();
-    let oid = attribute_type.strip_prefix("OID.").unwrap_or(&attribute_type);
+    let oid = attribute_type.trim_prefix("OID.");
     let is_number = |arc: &str| !arc.is_empty() && arc.bytes().all(|byte| byte.is_ascii_digit());
     ATTRIBUTE_KEYWORDS.contains(&attribute_type.as_str())
         || (oid.contains('.') && oid.split('.').all(is_number))

@@ -107,7 +107,7 @@ fn hash_in_both_encodings(name: &str, password: &str) -> [Secret; 2] {
 /// Lines end with LF, CRLF or CR.
 fn split_lines(file: &[u8]) -> impl Iterator<Item = &[u8]> {
     file.split(|byte| *byte == b'\n')
-        .flat_map(|line| line.strip_suffix(b"\r").unwrap_or(line).split(|byte| *byte == b'\r'))
+        .flat_map(|line| line.trim_suffix(b"\r").split(|byte| *byte == b'\r'))
 }
 
 /// The name and the password, or `None` for a comment or an empty line.
@@ -139,7 +139,7 @@ fn parse_line(line: &[u8]) -> Result<Option<(&str, &str)>, String> {
 }
 
 fn unquote(text: &str) -> &str {
-    text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text)
+    text.strip_circumfix('"', '"').unwrap_or(text)
 }
 
 impl fmt::Debug for SaslUsers {

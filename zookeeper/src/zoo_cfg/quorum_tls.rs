@@ -66,7 +66,7 @@ impl QuorumTls {
         let Property { key, value, location } = property;
         let has_value = |expected: &str| value.eq_ignore_ascii_case(expected);
         let describe = |text: &str| location.diagnostic(format!("{key}: {text}"));
-        match key.strip_prefix(KEY_PREFIX).unwrap_or(key) {
+        match key.trim_prefix(KEY_PREFIX) {
             "hostnameVerification" | "clientHostnameVerification" if has_value("true") => {}
             "hostnameVerification" if has_value("false") => {
                 self.verifies_hosts = false;

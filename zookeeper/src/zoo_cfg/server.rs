@@ -42,7 +42,7 @@ impl FromStr for Host {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let in_brackets = text.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+        let in_brackets = text.strip_circumfix('[', ']');
         if let Some(ip) = in_brackets.and_then(|it| it.parse::<Ipv6Addr>().ok()) {
             return Ok(Self::Ip(ip.into()));
         }

@@ -297,7 +297,7 @@ fn take_servers(
     let mut servers: Vec<Server> =
         lines.iter().map(|line| Server::parse(line, remarks)).collect::<Result<_, _>>()?;
     servers.sort_by_key(|server| server.id);
-    if let Some([first, second]) = servers.windows(2).find(|pair| pair[0].id == pair[1].id) {
+    if let Some([first, second]) = servers.array_windows().find(|[a, b]| a.id == b.id) {
         let text = format!("{} has the id {} too; remove one line", first.location, first.id);
         return Err(second.location.diagnostic(text));
     }
@@ -435,6 +435,7 @@ fn ignored_keys_remark(properties: &Properties) -> Option<Diagnostic> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     fn texts(diagnostics: &[Diagnostic]) -> Vec<String> {
         diagnostics.iter().map(ToString::to_string).collect()
@@ -585,7 +586,7 @@ mod tests {
             ("4lw.commands.whitelist=*", "does not implement these words: crst, "),
         ] {
             let remarks = texts(&parse(line, None).unwrap().remarks);
-            assert!(matches!(&remarks[..], [only] if only.contains(expected)), "{remarks:?}");
+            assert_matches!(&remarks[..], [only] if only.contains(expected), "{remarks:?}");
         }
     }
 

@@ -1,6 +1,7 @@
 //! Auth packets, the ids of a connection, and the normalisation of ACLs.
 
 use crate::connection::{Connection, create, encoded, only_frame, raw_packet, read};
+use std::assert_matches;
 use zabkeeper_core::api::{Acl, Permissions, ZkError, ZkOp, ZkRead, ZkRequest, ZkResponse};
 use zabkeeper_zookeeper::client::{AclItem, Create, Request, Response};
 use zabkeeper_zookeeper::{CodecConfig, MAX_PACKET_BYTES, Opcode, digest_id};
@@ -45,7 +46,7 @@ fn connection_with_many_ids() -> Connection {
     let mut connection = Connection::established();
     for user in 0..80 {
         let request = connection.send(&auth("digest", &format!("u{user}:secret")));
-        assert!(matches!(request, ZkRequest::SetIds(_)));
+        assert_matches!(request, ZkRequest::SetIds(_));
     }
     connection
 }
@@ -135,7 +136,7 @@ fn acl_keeps_its_order_and_loses_its_duplicates() {
     let repeated = [entries.as_slice(), entries.as_slice()].concat();
     assert_eq!(normalise(&mut connection, repeated), Ok(entries.into()));
     let op = connection.send_write(&set_acl(vec![AclItem::open(); 2]));
-    assert!(matches!(op, ZkOp::SetAcl { acl, .. } if acl == Acl::OPEN));
+    assert_matches!(op, ZkOp::SetAcl { acl, .. } if acl == Acl::OPEN);
 }
 
 #[test]
@@ -179,7 +180,7 @@ fn auth_entry_stands_for_the_digests_at_the_time_of_the_request() {
         writer.string("/a").count(1).int(31).string("auth").buffer(None).int(-1);
     });
     let request = connection.decode(&packet);
-    assert!(matches!(request, ZkRequest::Write(ops) if matches!(ops[..], [ZkOp::SetAcl { .. }])));
+    assert_matches!(request, ZkRequest::Write(ops) if matches!(ops[..], [ZkOp::SetAcl { .. }]));
 }
 
 #[test]
@@ -206,5 +207,5 @@ fn largest_packet_can_have_an_auth_entry() {
         Request::Create(Create { acl, data: Some(vec![0; bytes]), ..create("/a") })
     };
     let largest = with_data(MAX_PACKET_BYTES - only_frame(&encoded(&with_data(0))).len());
-    assert!(matches!(connection_with_many_ids().send_write(&largest), ZkOp::Create { .. }));
+    assert_matches!(connection_with_many_ids().send_write(&largest), ZkOp::Create { .. });
 }

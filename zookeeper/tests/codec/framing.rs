@@ -3,6 +3,7 @@
 use crate::connection::{
     Connection, NEW_PASSWORD, SESSION, ZXID, encoded, failure, only_frame, raw_packet, read,
 };
+use std::assert_matches;
 use zabkeeper_core::api::{Secret, ZkConnect, ZkError, ZkOp, ZkRead, ZkRequest, ZkResponse};
 use zabkeeper_core::types::{Revision, SessionId};
 use zabkeeper_zookeeper::client::{ConnectRequest, ConnectResponse, Request, Response, SetWatches};
@@ -156,7 +157,7 @@ fn packet_at_the_size_limit_is_accepted_and_a_larger_one_is_not() {
     let partial = Decoded::Partial { min_bytes: 4 + MAX_PACKET_BYTES };
     assert_eq!(connection.codec.decode(&packet[..4]), Ok(partial));
     let ZkRequest::Write(ops) = connection.decode(&packet) else { panic!("not a write") };
-    assert!(matches!(&ops[0], ZkOp::SetData { data: Some(it), .. } if it.len() == max_data_bytes));
+    assert_matches!(&ops[0], ZkOp::SetData { data: Some(it), .. } if it.len() == max_data_bytes);
 
     let too_large = set_data(max_data_bytes + 1);
     assert_eq!(

@@ -1,6 +1,7 @@
 //! The requests and replies of multi and multiRead.
 
 use crate::connection::{Connection, STAT, create, encoded, failure, only_op, path, read};
+use std::assert_matches;
 use zabkeeper_core::api::{
     NameList, ZkError, ZkLifetime, ZkOp, ZkOpFailure, ZkOpResult, ZkRead, ZkRequest, ZkResponse,
 };
@@ -32,7 +33,7 @@ fn flags_decide_on_the_kind_of_node_and_of_result() {
     ] {
         let mut connection = Connection::established();
         let op = only_op(connection.send(&Request::Multi(vec![create_op(opcode, flags)])));
-        assert!(matches!(op, ZkOp::Create { lifetime, .. } if lifetime == expected_lifetime));
+        assert_matches!(op, ZkOp::Create { lifetime, .. } if lifetime == expected_lifetime);
         let written = ZkResponse::Written(Ok(vec![ZkOpResult::Created(path("a"), STAT)]));
         let expected = Response::Multi(vec![Response::Created("/a".into(), stat)]);
         assert_eq!(connection.reply(Opcode::Multi, written).1, expected, "{opcode:?} {flags}");

@@ -3,6 +3,7 @@
 use crate::directory::{Content, assert_notes, load_tree, try_load};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
+use std::assert_matches;
 use std::fs;
 use std::path::PathBuf;
 use zabkeeper_zookeeper::data_tree::{DataNode, DataTree, Owner, session_password};
@@ -118,7 +119,7 @@ fn incomplete_snapshots_are_replaced_by_the_logs() {
         let snapshot = files.0.get_mut(&report.snapshot.unwrap()).unwrap();
         snapshot.truncate(snapshot.len() / 2);
         let (tree, report) = try_load(&files).unwrap();
-        assert!(matches!(report.notes[0], Note::SkippedSnapshot(_)), "{server}: {report:?}");
+        assert_matches!(report.notes[0], Note::SkippedSnapshot(_), "{server}: {report:?}");
         assert_eq!((tree.len(), tree.last_zxid()), (expected.len(), expected.last_zxid()));
     }
 }

@@ -16,7 +16,7 @@ use zabkeeper_runtime_mio::certs::{Authority, Validity};
 use zabkeeper_runtime_mio::client::{Client, ClientError, Operations, Options, Tls};
 
 /// Lifetime of the certificate with which the nodes are checked. Their clocks may be ahead.
-const CHECK_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(60 * 60);
+const CHECK_CERTIFICATE_LIFETIME: Duration = Duration::from_hours(1);
 const FORCE_HINT: &str =
     "--force skips this check, but nodes with an old certificate are then refused";
 

@@ -26,7 +26,7 @@ use zabkeeper_runtime_mio::client::{
 /// Interval at which the command and the lock are checked.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time limit for releasing a key in the background.
-const BACKGROUND_RELEASE_TIMEOUT: Duration = Duration::from_secs(3600);
+const BACKGROUND_RELEASE_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The outcome of a command that ran while this client owned a key.
 pub(super) struct JobOutcome {

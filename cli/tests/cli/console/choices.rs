@@ -6,6 +6,7 @@ use crate::cli_support::TestProcess;
 use crate::support::Http;
 use crate::zookeeper::acls;
 use serde_json::Value;
+use std::assert_matches;
 use zabkeeper_zookeeper::client::{Create, CreateFlags, Request, Response};
 
 const CHANGED: &str = "The key has changed";
@@ -272,7 +273,7 @@ fn an_unchanged_value_is_not_written(console: &Console) {
     console.submit("Save");
     let get = Request::GetData { path: "/null".to_owned(), watch: false };
     let response = acls::connect(&console.dev).call(&get);
-    assert!(matches!(response, Response::Data(None, _)), "{response:?}");
+    assert_matches!(response, Response::Data(None, _));
 
     // The value that the editor began with is a change once another one is stored.
     console.run(&["set", "key", "first"]);

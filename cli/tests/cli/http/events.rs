@@ -1,7 +1,7 @@
 //! Watches as server-sent events.
 
 use super::event_reader::{Event, EventReader};
-use super::failover::{NODE_COUNT, StopOnDrop, new_agent, start_ensemble};
+use super::failover::{NODE_COUNT, new_agent, start_ensemble};
 use crate::admin_port::expect_ready;
 use crate::cli_support::{DevEnsemble, TestProcess, wait_until};
 use crate::security::SecureEnsemble;
@@ -9,6 +9,7 @@ use crate::support::{Port, TestNode, http_get};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
+use std::mem::DropGuard;
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
@@ -204,7 +205,8 @@ fn stream_resumes_across_leader_kills_without_gap_or_repeat() {
         wait_until("more writes succeed", || count() > before + 10);
     };
     thread::scope(|scope| {
-        let _stop = StopOnDrop(&is_stopped);
+        // The scope waits for its threads, so they must stop after a panic too.
+        let _stop = DropGuard::new(&is_stopped, |flag| flag.store(true, Ordering::Relaxed));
         scope.spawn(|| write_until_stopped(&addrs, &acknowledged, &is_stopped));
         events.extend(stream.take(10 * LOG_KEYS.len()));
         ensemble.kill(leader);

@@ -3,7 +3,6 @@
 use crate::cli_support::TEST_TIMEOUT;
 use crate::support::{Port, TestEnsemble};
 use serde_json::json;
-use std::sync::atomic::{AtomicBool, Ordering};
 use ureq::Agent;
 
 pub(super) const NODE_COUNT: usize = 3;
@@ -20,13 +19,4 @@ pub(super) fn start_ensemble() -> (TestEnsemble, [String; NODE_COUNT]) {
     let ensemble = builder.config(json!({"AdminKeyApi": true})).start();
     let addrs = [0, 1, 2].map(|node| ensemble[node].admin_addr.clone());
     (ensemble, addrs)
-}
-
-/// Stops the clients of a test even if it fails, because `thread::scope` waits for them.
-pub(super) struct StopOnDrop<'a>(pub(super) &'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }

@@ -1,10 +1,11 @@
 //! Checks a history of concurrent HTTP requests while leaders are killed.
 
-use super::failover::{NODE_COUNT, StopOnDrop, new_agent, start_ensemble};
+use super::failover::{NODE_COUNT, new_agent, start_ensemble};
 use crate::cli_support::wait_until;
 use crate::support::TestEnsemble;
 use rand::RngExt;
 use std::io::ErrorKind;
+use std::mem::DropGuard;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
@@ -206,7 +207,9 @@ fn requests_are_linearizable_while_leaders_are_killed() {
         is_stopped: AtomicBool::new(false),
     };
     thread::scope(|scope| {
-        let _stop = StopOnDrop(&workload.is_stopped);
+        // The scope waits for its threads, so they must stop after a panic too.
+        let _stop =
+            DropGuard::new(&workload.is_stopped, |flag| flag.store(true, Ordering::Relaxed));
         for _ in 0..CLIENT_COUNT {
             scope.spawn(|| workload.run_client());
         }

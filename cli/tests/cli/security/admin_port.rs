@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime};
 use zabkeeper_runtime_mio::certs::{Authority, Validity};
 
 const ALLOWED: [u16; 4] = [200, 200, 404, 200];
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 
 fn plain_status(node: &TestNode, path: &str, token: &str) -> u16 {
     let head = format!("GET {path} HTTP/1.0\r\nHost: localhost\r\nAuthorization: Bearer {token}");

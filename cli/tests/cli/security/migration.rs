@@ -4,6 +4,7 @@ use super::load::Load;
 use super::{encode, path_str};
 use crate::cli_support::{TEST_TIMEOUT, wait_until};
 use crate::support::TestEnsemble;
+use std::assert_matches;
 use std::fs;
 use zabkeeper_client::kv;
 use zabkeeper_client::parts::Connector;
@@ -118,7 +119,7 @@ fn renewal_and_replacement_of_the_ca_lose_no_write() {
     for change in ["renew", "replace-ca"] {
         change_files(&ensemble, &[change]);
         load.wait_for_writes();
-        assert!(matches!(old_status(), Ok(RequestResult::Done { .. })));
+        assert_matches!(old_status(), Ok(RequestResult::Done { .. }));
     }
     let mut old_conn = old_admin.connect(&ensemble.endpoint(0), TEST_TIMEOUT).unwrap();
     let mut use_old_conn =

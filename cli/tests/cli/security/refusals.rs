@@ -6,6 +6,7 @@ use crate::support::{Port, TestEnsemble, TestNode};
 use rcgen::{CertificateParams, Issuer, KeyPair};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use std::assert_matches;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -167,7 +168,7 @@ fn check_joining_node(ensemble: &TestEnsemble) {
     let identify = Op::Operator(Box::new(OperatorRequest::Identify));
     let result =
         Connector::from(ensemble.tls("admin")).request_once(&address, identify, TEST_TIMEOUT);
-    assert!(matches!(result, Ok(RequestResult::Done { .. })), "{result:?}");
+    assert_matches!(result, Ok(RequestResult::Done { .. }));
 }
 
 fn check_expiry_while_connected(ensemble: &TestEnsemble) {
@@ -201,5 +202,5 @@ fn check_bad_files(ensemble: &TestEnsemble) {
     ensemble[0].wait_for_log(&["WARN", "cannot reload TLS", "node.key"]);
     let admin = Connector::from(Tls::from_dir(ensemble.tls_dir("admin")).unwrap());
     let status = admin.request_once(&ensemble.endpoint(0), Op::Status, TEST_TIMEOUT);
-    assert!(matches!(status, Ok(RequestResult::Done { .. })), "the old files stay in use");
+    assert_matches!(status, Ok(RequestResult::Done { .. }), "the old files stay in use");
 }

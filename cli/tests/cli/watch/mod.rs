@@ -7,6 +7,7 @@ use crate::cli_support::{
     wrap_command, zabkeeper_command,
 };
 use serde_json::Value;
+use std::assert_matches;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
@@ -125,7 +126,7 @@ fn check_initial_watch_during_writes(dev: &DevEnsemble) {
     let lines: Vec<_> = [first].into_iter().chain(lines).collect();
     assert!(child.wait().unwrap().success());
     let of_changed_key: Vec<_> = lines.iter().filter(|it| it.contains("/many/2099")).collect();
-    assert!(matches!(of_changed_key[..], [it] if it.contains("new")), "{of_changed_key:#?}");
+    assert_matches!(of_changed_key[..], [it] if it.contains("new"), "{of_changed_key:#?}");
     assert_eq!(lines.iter().filter(|line| line.contains("/many/")).count(), KEY_COUNT);
 }
 

@@ -7,6 +7,7 @@ use crate::incidents::history::support::wait_until_recorded;
 use crate::support::{Port, TestEnsemble};
 use crate::zookeeper_client::{ZkClient, create_request, send_word, set_request};
 use serde_json::json;
+use std::assert_matches;
 use std::io::Write;
 use zabkeeper_core::api::{Permissions, ZkError};
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response, SetWatches};
@@ -16,7 +17,7 @@ const NO_AUTH: Response = Response::Error(ZkError::NoAuth.code());
 fn create_private(owner: &mut ZkClient, path: &str, flags: CreateFlags) {
     let acl = vec![AclItem::new(Permissions::ALL, "auth", "")];
     let response = owner.call(&Request::Create(Create { acl, ..Create::new(path, None, flags) }));
-    assert!(matches!(response, Response::Created(..)), "{response:?}");
+    assert_matches!(response, Response::Created(..));
 }
 
 fn add_auth(client: &mut ZkClient, scheme: &str, credentials: &str) -> Response {
@@ -61,7 +62,7 @@ fn internal_opcode_deletes_nothing() {
         );
         stranger.expect_close();
         let exists = owner.call(&Request::Exists { path: path.into(), watch: false });
-        assert!(matches!(exists, Response::Stat(_)), "{exists:?}");
+        assert_matches!(exists, Response::Stat(_));
     }
 }
 
@@ -125,7 +126,7 @@ fn revoked_acl_applies_to_the_requests_right_behind_it() {
         ];
         client.send(&requests);
         let responses = requests.map(|request| client.receive(&request));
-        assert!(matches!(responses[0], Response::Stat(_)), "{responses:?}");
+        assert_matches!(responses[0], Response::Stat(_), "{responses:?}");
         assert_eq!(responses[1..], [NO_AUTH; 4]);
     }
 }
@@ -149,7 +150,7 @@ fn authorization_id_of_a_sasl_client_grants_nothing() {
          digest-uri=\"zookeeper/zk-sasl-md5\",response={proof},authzid=\"ann\""
     );
     let response = client.call(&Request::Sasl { token: token.into() });
-    assert!(matches!(response, Response::Token(Some(_))), "{response:?}");
+    assert_matches!(response, Response::Token(Some(_)));
     assert!(!may_read(&mut client) && may_read(&mut log_in(&addr, "ann", "b").unwrap()));
 }
 

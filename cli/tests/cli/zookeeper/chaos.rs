@@ -4,6 +4,7 @@ use crate::cli_support::{DevEnsemble, LONG_NODE_TIMEOUTS, is_alive, run, wait_un
 use crate::support::{Http, HttpReply};
 use crate::zookeeper_client::{ZkClient, create_request, send_word, set_request};
 use serde_json::{Value, json};
+use std::assert_matches;
 use std::io::Write;
 use zabkeeper_core::api::ZkEventKind;
 use zabkeeper_zookeeper::client::{ConnectRequest, CreateFlags, Request, Response};
@@ -27,7 +28,7 @@ impl ChaosEnsemble {
     fn start(args: &[&str]) -> Self {
         let dev = DevEnsemble::start(&[args, &LONG_NODE_TIMEOUTS].concat());
         let url = dev.ready_event["chaos"]["control"].as_str().unwrap();
-        let addr = url.strip_prefix("http://").unwrap().strip_suffix("/faults").unwrap();
+        let addr = url.strip_circumfix("http://", "/faults").unwrap();
         Self { control: Http::new(addr), dev }
     }
 
@@ -97,7 +98,7 @@ fn nothing_passes_after_a_lost_request_or_reply() {
     let writes = [b"1", b"2", b"3"].map(|value| set_request("/a", value));
     chaos.inject(json!({"fault": "lose-reply", "op": "set", "skip": 1}));
     client.send(&writes);
-    assert!(matches!(client.receive(&writes[0]), Response::Stat(_)));
+    assert_matches!(client.receive(&writes[0]), Response::Stat(_));
     chaos.reconnect_after_close(&mut client);
     assert_eq!(client.get_and_watch("/a"), b"2");
     let event = chaos.next_event();

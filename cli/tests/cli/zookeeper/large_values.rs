@@ -7,6 +7,7 @@ use crate::http::event_reader::EventReader;
 use crate::support::{Port, TestEnsemble, TestNode};
 use crate::zookeeper_client::{ZkClient, create_request, send_word, set_request};
 use serde_json::{Value, json};
+use std::assert_matches;
 use std::{iter, thread};
 use zabkeeper_core::api::{MAX_LARGE_VALUE_BYTES, ZkError, ZkEventKind};
 use zabkeeper_core::store::{MAX_EVENT_BYTES_PER_ENTRY, MAX_VALUE_BYTES};
@@ -47,7 +48,7 @@ fn node_with(value: &[u8]) -> TestNode {
 #[track_caller]
 fn set(client: &mut ZkClient, value: &[u8]) {
     let response = client.call(&set_request("/large", value));
-    assert!(matches!(response, Response::Stat(_)), "{response:?}");
+    assert_matches!(response, Response::Stat(_));
 }
 
 /// Here and below, `assert_eq!` would print megabytes.

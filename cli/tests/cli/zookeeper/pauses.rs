@@ -3,6 +3,7 @@
 use crate::support::{Port, TestNode};
 use crate::zookeeper_client::{ZkClient, set_request};
 use serde_json::json;
+use std::assert_matches;
 use std::io::Write;
 use std::thread;
 use std::time::Duration;
@@ -33,7 +34,7 @@ fn requests_that_were_under_way_during_a_long_pause_are_answered() {
     node.resume();
     thread::sleep(Duration::from_millis(500));
     client.stream.write_all(&packet[10..]).unwrap();
-    assert!(matches!(client.receive(&set_request("/b", b"")), Response::Stat(_)));
+    assert_matches!(client.receive(&set_request("/b", b"")), Response::Stat(_));
     in_head.send_more(b"\r\n12").unwrap();
     in_body.send_more(b"2").unwrap();
     for mut connection in [in_head, in_body] {

@@ -5,6 +5,7 @@ use crate::cli_support::wait_until;
 use crate::support::{Port, TestEnsemble, TestNode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, thread};
@@ -187,15 +188,15 @@ fn incremental_application_runs_on_the_same_engine() {
     for number in 0..30 {
         let path = crate::support::key(&format!("k{number}"));
         let command = Command::Set { path, value: b"v".as_slice().into() };
-        assert!(matches!(
+        assert_matches!(
             node.handle().propose(command.encode()).wait(),
             Ok(Response::Written(Ok(_)))
-        ));
+        );
     }
     drop(node);
     let (node, query) = (start(), Query::Get { path: crate::support::key("k0") });
     let found = node.handle().read(query, ReadLevel::Linearizable).wait();
-    assert!(matches!(found, Ok(Response::KeyValue(Some(_)))), "{found:?}");
+    assert_matches!(found, Ok(Response::KeyValue(Some(_))));
 }
 
 #[test]

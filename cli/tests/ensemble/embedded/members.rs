@@ -2,6 +2,7 @@
 
 use super::support::{Words, forgetful, handle, options, start, words};
 use pollster::block_on;
+use std::assert_matches;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -154,7 +155,7 @@ fn node_gives_up_joining_and_joins_later() {
     let joining = joining_options(&options[0], dir.path());
     let deadline = Instant::now() + Duration::from_millis(100);
     let result = Node::<Words>::start_cancellable(joining.clone(), || Instant::now() > deadline);
-    assert!(matches!(result, Err(StartError::JoinCancelled)), "{result:?}");
+    assert_matches!(result, Err(StartError::JoinCancelled));
 
     let nodes = start_all(&options);
     let addition = handle(&nodes[0]).add_member(&joining.node().request_addr);

@@ -4,6 +4,7 @@ use super::{TestNode, block_on_tokio, node_options};
 use crate::cli_support::{TEST_TIMEOUT, wait_until};
 use crate::support::timed;
 use pollster::block_on;
+use std::assert_matches;
 use std::net::TcpListener;
 use std::pin::{Pin, pin};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -113,7 +114,7 @@ fn a_future_that_is_dropped_while_it_creates_its_key_deletes_the_key() {
     writes.recv_timeout(TEST_TIMEOUT).unwrap();
     drop(registration);
     drop(closed_gate);
-    assert!(matches!(watch.next_within(TEST_TIMEOUT), Ok(Some(Event::Set(_)))));
+    assert_matches!(watch.next_within(TEST_TIMEOUT), Ok(Some(Event::Set(_))));
     assert_eq!(watch.next_within(TEST_TIMEOUT), Ok(Some(Event::Deleted("service".to_owned()))));
 }
 
@@ -211,7 +212,7 @@ fn dropped_calls_of_next_lose_nothing() {
     let mut entries = client.list("app").unwrap();
     for key in ["app".to_owned()].iter().chain(&keys) {
         let event = retry_with_new_futures!(watch.next(), dropped);
-        assert!(matches!(event, Some(Ok(Event::Set(entry))) if entry.key() == key), "{key}");
+        assert_matches!(event, Some(Ok(Event::Set(entry))) if entry.key() == key, "{key}");
     }
     for key in &keys {
         assert_eq!(retry_with_new_futures!(entries.next(), dropped).unwrap().unwrap().key(), key);

@@ -83,7 +83,7 @@ const _: () = {
 #[test]
 fn a_session_timeout_is_between_a_second_and_a_day() {
     let with_timeout = |timeout| Options::new("127.0.0.1:1").unwrap().session_timeout(timeout);
-    let day = Duration::from_secs(24 * 60 * 60);
+    let day = Duration::from_hours(24);
     for timeout in [Duration::from_secs(1), day] {
         assert!(with_timeout(timeout).is_ok(), "{timeout:?}");
     }

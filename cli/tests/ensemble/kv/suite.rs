@@ -6,6 +6,7 @@ use crate::cli_support::{TEST_TIMEOUT, wait_until};
 use crate::kv::{TestNode, closed_port, node_options, session_of};
 use crate::operator::run_admin_ok;
 use crate::support::{TestEnsemble, key, timed};
+use std::assert_matches;
 use std::sync::mpsc;
 use std::time::Duration;
 use std::{iter, thread};
@@ -48,10 +49,7 @@ fn each_refused_request_is_an_error_and_changes_nothing() {
     let new_txn = || client.transaction().set("a/b", "5");
     assert_eq!(new_txn().if_unchanged(&read).if_absent("a").commit().wait(), Err(Error::Changed));
     assert_eq!(new_txn().create("a", "6").commit().wait(), Err(Error::Exists));
-    assert!(matches!(
-        new_txn().delete("a//b").set("c", "").commit().wait(),
-        Err(Error::Invalid(_))
-    ));
+    assert_matches!(new_txn().delete("a//b").set("c", "").commit().wait(), Err(Error::Invalid(_)));
     assert_eq!(client.get("a/b").wait(), Ok(None));
     new_txn().if_value("a", "3").if_exists("a").commit().wait().unwrap();
     let mut entries = client.list_all("").unwrap();
@@ -63,11 +61,11 @@ fn each_refused_request_is_an_error_and_changes_nothing() {
     client.delete_all("a").wait().unwrap();
     assert_eq!(list_keys(&client, "a"), [""; 0]);
 
-    assert!(matches!(client.set("a", vec![0; 2 << 20]).wait(), Err(Error::Invalid(_))));
+    assert_matches!(client.set("a", vec![0; 2 << 20]).wait(), Err(Error::Invalid(_)));
     let (_socket, endpoint) = closed_port();
     let unreachable = Options::new(&endpoint).unwrap().timeout(Duration::from_millis(100));
     let unreachable = Client::open(unreachable).unwrap();
-    assert!(matches!(unreachable.set("a", "").wait(), Err(Error::Unavailable(_))));
+    assert_matches!(unreachable.set("a", "").wait(), Err(Error::Unavailable(_)));
 }
 
 #[test]
@@ -131,8 +129,9 @@ fn a_lock_belongs_to_one_client_at_a_time() {
     assert!(client.try_lock("leader", Duration::from_millis(200)).wait().unwrap().is_none());
     assert_eq!(client.get("leader").wait().unwrap().unwrap().text(), Some("n1"));
     client.set("ordinary", "").wait().unwrap();
-    assert!(
-        matches!(client.lock("ordinary").wait(), Err(Error::Invalid(_))),
+    assert_matches!(
+        client.lock("ordinary").wait(),
+        Err(Error::Invalid(_)),
         "it belongs to no session"
     );
     thread::scope(|scope| {
@@ -254,10 +253,7 @@ fn a_watch_reports_an_error_and_then_tries_again() {
     let mut watch = Client::open(Options::from_endpoints(endpoints)).unwrap().watch("a").unwrap();
     for _ in 0..2 {
         let event = watch.next().wait();
-        assert!(
-            matches!(&event, Some(Err(Error::Invalid(it))) if it.contains("ensembles")),
-            "{event:?}"
-        );
+        assert_matches!(&event, Some(Err(Error::Invalid(it))) if it.contains("ensembles"));
     }
 }
 
@@ -326,7 +322,7 @@ fn a_lock_a_registration_and_a_watch_survive_the_death_of_the_leader() {
     rival.set("app", "after").wait().unwrap();
     for value in ["before", "after"] {
         let event = next_event(&mut watch);
-        assert!(matches!(&event, Event::Set(entry) if entry.text() == Some(value)), "{event:?}");
+        assert_matches!(&event, Event::Set(entry) if entry.text() == Some(value));
     }
     assert!(rival.try_lock("lock", Duration::ZERO).wait().unwrap().is_none());
     assert!(lock.is_held(Duration::ZERO).wait() && registration.is_held(Duration::ZERO).wait());

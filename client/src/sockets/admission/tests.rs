@@ -6,6 +6,7 @@ use crate::{
     Client, ClientError, ClientOptions, Lock, MemberCache, Operations, SessionOptions,
     SharedClient, WatchStream,
 };
+use std::assert_matches;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -193,7 +194,7 @@ fn client_never_uses_node_with_outdated_membership() {
     *member.status.lock().unwrap() = None;
     let options = ClientOptions { timeout: Duration::from_secs(1), ..options };
     let error = read(&mut Client::connect_with(options, &cache).unwrap()).unwrap_err();
-    assert!(matches!(error, ClientError::Timeout(..)), "{error}");
+    assert_matches!(error, ClientError::Timeout(..), "{error}");
     assert_eq!((copy.request_count(), member.request_count()), (0, 1));
 }
 

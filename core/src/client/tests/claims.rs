@@ -7,6 +7,7 @@ use crate::api::{
 use crate::client::{Action, Config, Event, Session, SessionConfig, SessionState};
 use crate::types::{ConnId, Instant, Micros, RequestId};
 use alloc::vec::Vec;
+use core::assert_matches;
 
 const CONN: ConnId = ConnId::new(1);
 const DENIED: Response = Response::Session(Err(SessionError::Denied));
@@ -69,7 +70,7 @@ fn only_the_keepalive_after_a_claim_renews_the_lease() {
     harness.now_ms = 200_000;
     harness.handle(Event::Tick);
     let claimed = harness.deny_and_expect_claim();
-    assert!(matches!(harness.respond(claimed.clone())[..], [Op::Read { .. }]));
+    assert_matches!(harness.respond(claimed.clone())[..], [Op::Read { .. }]);
     assert_eq!(harness.session.state(), state);
     harness.respond(claimed);
     assert_ne!(harness.session.state(), state);
@@ -82,7 +83,7 @@ fn a_denied_end_is_repeated_after_a_claim() {
     harness.session.end(Instant::default(), RequestId::new(2), deadline, &mut harness.out);
     let claimed = harness.deny_and_expect_claim();
     let sent = harness.respond(claimed);
-    assert!(matches!(sent[..], [Op::Write(Command::Session(SessionCommand::End(_)))]));
+    assert_matches!(sent[..], [Op::Write(Command::Session(SessionCommand::End(_)))]);
 }
 
 #[test]

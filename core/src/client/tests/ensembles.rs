@@ -14,6 +14,7 @@ use crate::client::{
 use crate::types::{ClusterId, ConnId, Micros, ReadLevel, RequestId, Revision, SessionId};
 use alloc::vec;
 use alloc::vec::Vec;
+use core::assert_matches;
 
 const FIRST_ENSEMBLE: NodeEnsemble = NodeEnsemble::Serving(ClusterId::new(1));
 const SECOND_ENSEMBLE: NodeEnsemble = NodeEnsemble::Serving(ClusterId::new(2));
@@ -87,7 +88,7 @@ fn unformed_node_receives_only_status_requests() {
     assert_eq!(sent_ops(&out), [&Op::Status]);
     out.clear();
     client.handle(ms(1), Event::Tick, &mut out);
-    assert!(matches!(out[..], [Action::Connect { endpoint: 1, .. }]), "{out:?}");
+    assert_matches!(out[..], [Action::Connect { endpoint: 1, .. }], "{out:?}");
     client.on_connected(ms(2), ConnId::new(2), NodeEnsemble::Unformed, &mut out);
     client.handle(ms(5_000), Event::Tick, &mut out);
     let result = RequestResult::Refused(Refusal::NoLeader);
@@ -157,9 +158,9 @@ fn requests_that_are_expired_early_are_never_sent() {
 fn a_session_ends_with_its_ensemble() {
     let mut harness = SessionHarness::new();
     harness.session.on_connected(ms(0), ConnId::new(9), FIRST_ENSEMBLE, &mut harness.out);
-    assert!(matches!(harness.session.state(), SessionState::Open(..)), "a stray connection");
+    assert_matches!(harness.session.state(), SessionState::Open(..), "a stray connection");
     for (conn, ensemble) in [(2, FIRST_ENSEMBLE), (3, SECOND_ENSEMBLE)] {
-        assert!(matches!(harness.session.state(), SessionState::Open(..)));
+        assert_matches!(harness.session.state(), SessionState::Open(..));
         harness.handle(Event::Closed(ConnId::new(conn - 1)));
         harness.now_ms += 1_000;
         harness.submit_write(conn, harness.now_ms + 100);

@@ -12,6 +12,7 @@ use crate::client::{
 use crate::types::{ConnId, Instant, Micros, ReadLevel, RequestId, Revision, SessionId, WallTime};
 use alloc::vec;
 use alloc::vec::Vec;
+use core::assert_matches;
 
 pub(super) fn path(text: &str) -> Path {
     Path::parse(text).unwrap()
@@ -124,17 +125,17 @@ fn a_session_continues_after_unrelated_errors() {
     harness.handle(Event::Tick);
     // A keepalive can be repeated, so the client sends it on the idle connection.
     let conn = ConnId::new(1);
-    assert!(matches!(harness.out[..], [Action::Send { .. }]), "{:?}", harness.out);
+    assert_matches!(harness.out[..], [Action::Send { .. }], "{:?}", harness.out);
     let result = done_result(7, Response::Session(Err(SessionError::Answered)));
     harness.handle(Event::Received { conn, result });
-    assert!(matches!(harness.session.state(), SessionState::Open(..)));
+    assert_matches!(harness.session.state(), SessionState::Open(..));
 }
 
 #[test]
 fn unanswered_attempt_makes_write_outcome_unknown() {
     let mut harness = SessionHarness::new();
     harness.submit_write(2, 5_000);
-    assert!(matches!(harness.out[..], [Action::Send { .. }]), "{:?}", harness.out);
+    assert_matches!(harness.out[..], [Action::Send { .. }], "{:?}", harness.out);
     harness.out.clear();
     harness.handle(Event::Closed(ConnId::new(1)));
     assert_eq!(harness.refuse_until_write_completes(), (5_000, RequestResult::Unknown));
@@ -150,7 +151,7 @@ fn state_after_end_request(
     assert_eq!(lease_end, ms(540_000), "a tenth less than the timeout");
     harness.session.end(ms(0), RequestId::new(2), ms(5_000), &mut harness.out);
     assert_eq!(harness.session.state(), SessionState::Open(info, ms(0)), "it may end at any time");
-    assert!(matches!(harness.out[..], [Action::Send { .. }]), "{:?}", harness.out);
+    assert_matches!(harness.out[..], [Action::Send { .. }], "{:?}", harness.out);
     harness.out.clear();
     let result = make_result(info);
     harness.handle(Event::Received { conn: ConnId::new(1), result: result.clone() });
@@ -213,10 +214,7 @@ fn session_state_follows_result_of_end_request() {
         state_after_end_request(|_| done_result(9, Response::Session(Err(SessionError::Moved))));
     assert_eq!(moved, SessionState::Ended(SessionError::Moved));
     let refused = state_after_end_request(|_| RequestResult::Refused(Refusal::Busy));
-    assert!(
-        matches!(refused, SessionState::Open(_, lease_end) if lease_end == ms(540_000)),
-        "{refused:?}"
-    );
+    assert_matches!(refused, SessionState::Open(_, lease_end) if lease_end == ms(540_000));
 }
 
 #[test]
@@ -256,8 +254,9 @@ fn a_session_that_is_being_opened_is_ended_once_it_is_open() {
     harness.out.clear();
     harness.handle(Event::Received { conn: ConnId::new(1), result: session_opened_reply() });
     let sent: Vec<_> = harness.out.iter().filter_map(SessionHarness::sent_command).collect();
-    assert!(
-        matches!(sent[..], [Command::Sequenced(..), Command::Session(SessionCommand::End(_))]),
+    assert_matches!(
+        sent[..],
+        [Command::Sequenced(..), Command::Session(SessionCommand::End(_))],
         "{sent:?}"
     );
 }
@@ -436,5 +435,5 @@ fn client_closes_connection_of_ended_session() {
     let op = Op::Read { query, level: ReadLevel::Linearizable };
     harness.handle(Event::Submit { id: RequestId::new(3), op, deadline: ms(1_000) });
     assert!(harness.out.contains(&Action::Close(conn)), "{:?}", harness.out);
-    assert!(matches!(harness.out.last(), Some(Action::Connect { .. })), "{:?}", harness.out);
+    assert_matches!(harness.out.last(), Some(Action::Connect { .. }), "{:?}", harness.out);
 }

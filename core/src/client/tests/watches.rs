@@ -10,6 +10,7 @@ use crate::client::{Action, Config, Event, WatchEvent, Watcher};
 use crate::types::{ConnId, ReadLevel, Revision};
 use alloc::vec;
 use alloc::vec::Vec;
+use core::assert_matches;
 
 fn key_value(text: &str) -> KeyValue {
     KeyValue { path: path(text), value: Some(vec![1].into()), stat: Stat::default() }
@@ -38,7 +39,7 @@ fn current_state_omits_protected_keys_and_continues_after_them() {
     let Some(Action::Send { op: Op::Read { query, .. }, .. }) = out.pop() else {
         panic!("{out:?}")
     };
-    assert!(matches!(query, Query::PartialList { after, .. } if after == Some(path("a/1"))));
+    assert_matches!(query, Query::PartialList { after, .. } if after == Some(path("a/1")));
 }
 
 #[test]
@@ -204,7 +205,7 @@ impl ResumedWatch {
         else {
             panic!("the watch sends no request");
         };
-        assert!(matches!(query, Query::Watch { after, .. } if after == Some(Revision::new(5))));
+        assert_matches!(query, Query::Watch { after, .. } if after == Some(Revision::new(5)));
         level
     }
 

@@ -10,6 +10,7 @@ use crate::store::{ImportedLifetime, ImportedStat, Store, TreeBuilder};
 use crate::types::{ClusterId, Micros, Revision, SessionId, WallTime};
 use alloc::format;
 use alloc::vec::Vec;
+use core::assert_matches;
 
 const SECRET: Secret = Secret::new([7; 16]);
 const LAST_ZXID: i64 = 0x5_0000_0009;
@@ -63,7 +64,7 @@ fn imported_session_lasts_one_timeout_under_each_leader() {
     ensemble.crash(first_leader);
     ensemble.run_until_in_sync();
     ensemble.run_for(Micros::millis(TIMEOUT_MILLIS / 2));
-    assert!(matches!(resume(&mut ensemble, RESUMED), Response::Session(Ok(_))));
+    assert_matches!(resume(&mut ensemble, RESUMED), Response::Session(Ok(_)));
     for _ in 0..3 * CHECKPOINT_ENTRIES {
         let set = Command::Set { path: Path::root(), value: b"x".as_slice().into() };
         ensemble.execute(Request::Write(set.encode()));
@@ -89,7 +90,7 @@ fn imported_session_lasts_one_timeout_under_each_leader() {
 fn leader_can_restart_the_timeouts_of_sessions_that_nobody_has_resumed() {
     let mut ensemble = imported_ensemble();
     let leader = ensemble.run_until_in_sync();
-    assert!(matches!(resume(&mut ensemble, RESUMED), Response::Session(Ok(_))));
+    assert_matches!(resume(&mut ensemble, RESUMED), Response::Session(Ok(_)));
     ensemble.run_for(Micros::millis(TIMEOUT_MILLIS / 2));
     let now = ensemble.now();
     ensemble.replicas.get_mut(&leader).unwrap().keep_imported_sessions_alive(now);

@@ -7,6 +7,7 @@ use crate::types::{ConnId, EntryMeta, ReadLevel, Revision};
 use crate::zab::SnapshotItem;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::assert_matches;
 
 /// A command appends its bytes, except for [`CLEAR`]. The response is the length.
 #[derive(Clone, PartialEq, Debug)]
@@ -189,7 +190,7 @@ fn damaged_states_are_rejected() {
     let mut small_app = BufferApp::empty();
     assert!(is_inconsistent(load(snapshot_items(&mut small_app).iter().chain(&items[1..]))));
     for (key, value) in [([0; 7].as_slice(), [1; 8].as_slice()), (&[0; 8], &[1; 7])] {
-        assert!(matches!(BufferApp::empty().load(key, value), Err(LoadError::Malformed(_))));
+        assert_matches!(BufferApp::empty().load(key, value), Err(LoadError::Malformed(_)));
     }
     apply(&mut small_app, CLEAR);
     apply(&mut small_app, &[INVALID_BYTE]);

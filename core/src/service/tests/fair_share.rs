@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::api::{VerifiedIdentity, ZkRequest};
+use core::assert_matches;
 
 const EVICTED: Option<ClientFault> = Some(ClientFault::Refused(Refusal::Full));
 
@@ -96,7 +97,7 @@ fn status_poller_gives_up_its_slot_and_still_gets_answers() {
     harness.send(poller, 2, Op::Status);
     harness.read_all();
     harness.service.write_replies(at_millis(0), &mut harness.transport);
-    assert!(matches!(harness.client(poller).replies[1].result, RequestResult::Done { .. }));
+    assert_matches!(harness.client(poller).replies[1].result, RequestResult::Done { .. });
     assert_eq!(harness.transport.closed_conns, []);
 }
 

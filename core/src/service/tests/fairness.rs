@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::api::Attachment;
+use core::assert_matches;
 
 /// Connects clients that have begun to upload requests of this size.
 fn begin_uploads(harness: &mut ServiceHarness, count: usize, bytes: usize) -> Vec<ConnId> {
@@ -107,7 +108,7 @@ fn slow_reader_is_closed_under_prolonged_memory_pressure() {
     harness.read_and_answer_all(&value_reply(1 << 20));
     harness.flush_replies();
     let closed: Vec<_> = (0..310).flat_map(|_| harness.advance_and_sweep(100)).collect();
-    assert!(matches!(closed[..], [(_, Some(ClientFault::MemoryPressure))]), "{closed:?}");
+    assert_matches!(closed[..], [(_, Some(ClientFault::MemoryPressure))], "{closed:?}");
 }
 
 #[test]

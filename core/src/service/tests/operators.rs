@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::zab::AdminRequest;
+use core::assert_matches;
 
 const MOVE_LEADER: OperatorRequest = OperatorRequest::Execute(AdminRequest::MoveLeader(None));
 
@@ -91,6 +92,6 @@ fn local_operator_request_is_invalid() {
     let request =
         InboundRequest { id: 1, timeout: Micros::new(0), bytes: 0, op: Ok(move_leader()) };
     harness.service.submit_local(at_millis(0), request, node_status);
-    assert!(matches!(harness.service.next_local_reply(), Some((1, RequestResult::Invalid(_)))));
+    assert_matches!(harness.service.next_local_reply(), Some((1, RequestResult::Invalid(_))));
     assert_eq!(harness.service.take_requests(), []);
 }

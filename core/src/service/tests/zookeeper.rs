@@ -9,6 +9,7 @@ use crate::api::{
 use crate::types::{Now, WallTime};
 use alloc::format;
 use alloc::string::String;
+use core::assert_matches;
 
 mod feature_levels;
 mod late_replies;
@@ -389,6 +390,6 @@ fn embedding_program_cannot_submit_the_commands_of_the_node() {
     let op = Ok(Op::Write(Command::Expiry(Txn::default())));
     let request = InboundRequest { id: 1, timeout: Micros::millis(1_000), bytes: 0, op };
     harness.service.submit_local(at_millis(0), request, node_status);
-    assert!(matches!(harness.service.next_local_reply(), Some((1, RequestResult::Invalid(_)))));
+    assert_matches!(harness.service.next_local_reply(), Some((1, RequestResult::Invalid(_))));
     assert_eq!(harness.service.take_requests(), []);
 }

@@ -10,6 +10,7 @@ use crate::api::{
 use alloc::boxed::Box;
 use alloc::string::ToString;
 use alloc::vec::Vec;
+use core::assert_matches;
 
 fn is_txn_ok(response: &Response) -> bool {
     matches!(response, Response::Txn(result) if result.steps.is_ok())
@@ -80,7 +81,7 @@ fn a_new_key_creates_32_parents_at_most() {
     let mut fixture = TreeFixture::new();
     let deep = |parents: usize| set(&alloc::format!("{}key", "p/".repeat(parents)), "");
     assert_eq!(fixture.apply(&deep(33)), Response::Written(Err(CommandError::NoParent)));
-    assert!(matches!(fixture.apply(&deep(32)), Response::Written(Ok(_))));
+    assert_matches!(fixture.apply(&deep(32)), Response::Written(Ok(_)));
 }
 
 #[test]
@@ -124,8 +125,5 @@ fn a_container_without_children_expires_after_five_minutes() {
     );
     fixture.applied_revision += 1;
     let on_time = meta_after(&fixture, 300_000);
-    assert!(matches!(
-        fixture.tree.apply_command(on_time, &delete_expired),
-        Response::Written(Ok(_))
-    ));
+    assert_matches!(fixture.tree.apply_command(on_time, &delete_expired), Response::Written(Ok(_)));
 }

@@ -15,6 +15,7 @@ use crate::zab::KeepaliveGrace;
 use alloc::boxed::Box;
 use alloc::string::ToString;
 use alloc::vec::Vec;
+use core::assert_matches;
 use proptest::prelude::*;
 
 #[test]
@@ -31,10 +32,10 @@ fn a_repeated_command_is_executed_once() {
     );
     assert_eq!(fixture.tree.digest(), digest);
     assert_eq!(fixture.tree.get(&path("a")).unwrap().stat.version, 0);
-    assert!(matches!(
+    assert_matches!(
         fixture.apply_sequenced(attachment, 2, set("a", "2")),
         Response::Written(Ok(_))
-    ));
+    );
     assert_eq!(fixture.tree.original_revision(), None);
     // The second command has confirmed the result of the first command, so the tree has deleted
     // that result.
@@ -91,7 +92,7 @@ fn attach_fences_off_the_previous_client() {
         max_attached_at: Revision::new(u64::MAX),
     };
     assert_eq!(fixture.apply_session(attach(Secret::new([8; 16]))), Err(SessionError::Denied));
-    assert!(matches!(fixture.apply_sequenced(old, 1, set("a", "1")), Response::Written(Ok(_))));
+    assert_matches!(fixture.apply_sequenced(old, 1, set("a", "1")), Response::Written(Ok(_)));
     let info = fixture.apply_session(attach(SECRET)).unwrap();
     assert_eq!((info.attachment.session, info.timeout, info.last), (session, 5_000, 1));
     assert_eq!(
@@ -100,10 +101,10 @@ fn attach_fences_off_the_previous_client() {
     );
     // The client that has lost the session cannot end it.
     assert_eq!(fixture.apply_session(SessionCommand::End(old)), Err(SessionError::Moved));
-    assert!(matches!(
+    assert_matches!(
         fixture.apply_sequenced(info.attachment, 2, set("a", "2")),
         Response::Written(Ok(_))
-    ));
+    );
     fixture.apply_session(SessionCommand::End(info.attachment)).unwrap();
     assert_eq!(fixture.apply_session(attach(SECRET)), Err(SessionError::Gone));
 }
@@ -121,10 +122,10 @@ fn delayed_duplicate_attach_has_no_effect() {
     let first = attach(Revision::new(1));
     let attachment = fixture.apply_session(first).unwrap().attachment;
     assert_eq!(fixture.apply_session(first), Err(SessionError::Moved));
-    assert!(matches!(
+    assert_matches!(
         fixture.apply_sequenced(attachment, 1, set("a", "1")),
         Response::Written(Ok(_))
-    ));
+    );
     assert!(fixture.apply_session(attach(attachment.since)).is_ok());
 }
 
@@ -148,7 +149,7 @@ fn unacked_results_are_stored_up_to_a_limit() {
     assert_eq!(refused, SessionError::Full);
     assert!((400..MAX_STORED_RESULT_BYTES).contains(&applied), "{applied} answers are kept");
     assert_eq!(fixture.tree.get(&path("a")).unwrap().stat.version, applied - 1);
-    assert!(matches!(send(&mut fixture, applied).0, Response::Written(Ok(_))));
+    assert_matches!(send(&mut fixture, applied).0, Response::Written(Ok(_)));
 }
 
 #[test]
@@ -161,9 +162,7 @@ fn transaction_fails_if_its_result_cannot_be_stored() {
         txn_failure(19_999, CommandError::TooLarge)
     );
     assert_eq!(fixture.keys(), [""; 0]);
-    assert!(
-        matches!(fixture.apply_sequenced(attachment, 2, txn(steps(1_000))), Response::Txn(result) if result.steps.is_ok())
-    );
+    assert_matches!(fixture.apply_sequenced(attachment, 2, txn(steps(1_000))), Response::Txn(result) if result.steps.is_ok());
 }
 
 #[test]
@@ -209,7 +208,7 @@ fn a_session_has_a_limited_number_of_keys() {
         let keys = first..max_keys.min(first + 1_000);
         let steps = keys.map(|n| add(&n.to_string(), CreateMode::Ephemeral)).collect();
         let response = fixture.apply_sequenced(attachment, index as u64 + 1, txn(steps));
-        assert!(matches!(response, Response::Txn(result) if result.steps.is_ok()));
+        assert_matches!(response, Response::Txn(result) if result.steps.is_ok());
     }
     let one_more = || txn(alloc::vec![add("more", CreateMode::Ephemeral)]);
     assert_eq!(
@@ -221,10 +220,8 @@ fn a_session_has_a_limited_number_of_keys() {
         102,
         Command::Delete { path: path("7"), recursive: false },
     );
-    assert!(matches!(deleted, Response::Written(Ok(_))));
-    assert!(
-        matches!(fixture.apply_sequenced(attachment, 103, one_more()), Response::Txn(result) if result.steps.is_ok())
-    );
+    assert_matches!(deleted, Response::Written(Ok(_)));
+    assert_matches!(fixture.apply_sequenced(attachment, 103, one_more()), Response::Txn(result) if result.steps.is_ok());
     assert_eq!(fixture.apply_session(SessionCommand::End(attachment)).unwrap().keys, max_keys);
     assert!(fixture.tree.is_empty(), "all ended with it");
 }
@@ -503,7 +500,7 @@ fn old_logs_with_wall_clock_expiry_can_be_applied() {
         EntryMeta { time: late, ..entry_meta(90) },
         &delete_expired(created).encode(),
     );
-    assert!(matches!(deleted, Response::Written(Ok(_))));
+    assert_matches!(deleted, Response::Written(Ok(_)));
 }
 
 /// Random actions of clients that use a few sessions. Many commands are repeated or out of order.
@@ -687,7 +684,7 @@ fn a_command_creates_a_limited_number_of_parents() {
     let deep = |levels| set(&["a"; 2_000][..levels].join("/"), "1");
     assert_eq!(fixture.apply(&deep(34)), Response::Written(Err(CommandError::NoParent)));
     assert_eq!(fixture.tree.len(), 1);
-    assert!(matches!(fixture.apply(&deep(33)), Response::Written(Ok(_))));
-    assert!(matches!(fixture.apply(&deep(65)), Response::Written(Ok(_))));
+    assert_matches!(fixture.apply(&deep(33)), Response::Written(Ok(_)));
+    assert_matches!(fixture.apply(&deep(65)), Response::Written(Ok(_)));
     assert_eq!(fixture.tree.len(), 1 + 65);
 }

@@ -209,6 +209,7 @@ mod tests {
     use super::*;
     use crate::types::Epoch;
     use crate::zab::membership::member::Member;
+    use core::assert_matches;
 
     fn entry(after: Position, txid: Txid, text: &str) -> Entry {
         Entry::new(
@@ -232,10 +233,7 @@ mod tests {
             second.check_follows(other.position()),
             Err(ContinuityError::Chain(second.txid))
         );
-        assert!(matches!(
-            second.check_follows(Position::ZERO),
-            Err(ContinuityError::NotNext { .. })
-        ));
+        assert_matches!(second.check_follows(Position::ZERO), Err(ContinuityError::NotNext { .. }));
         let with_gap = entry(second.position(), Txid::new(e1, 4).unwrap(), "d");
         assert_eq!(
             with_gap.check_follows(second.position()),

@@ -1,6 +1,7 @@
 use super::*;
 use crate::types::{ClusterId, Digest, Digester, Epoch};
 use alloc::format;
+use core::assert_matches;
 use proptest::prelude::*;
 
 fn version(counter: u64) -> Txid {
@@ -210,7 +211,7 @@ fn released_addresses_are_reserved_until_the_change_ends() {
     let add = ChangeStep::Add { directory, addresses: addresses(3), kind };
     let current = relocate(&begin_test_change(Vec::from([remove, add])), 3, 4, 9).unwrap();
     let result = relocate(&current, 4, 2, 3);
-    assert!(matches!(result, Err(ChangeError::DuplicateAddress(_))), "{result:?}");
+    assert_matches!(result, Err(ChangeError::DuplicateAddress(_)));
     assert_eq!(relocate(&current, 4, 3, 8), Err(ChangeError::Running(ChangeId::new(1))));
 }
 

@@ -10,6 +10,7 @@ use crate::zab::membership::change_status::MemberChanges;
 use crate::zab::membership::member::Addresses;
 use alloc::format;
 use alloc::sync::Arc;
+use core::assert_matches;
 
 const OWN_CLUSTER: ClusterId = ClusterId::new(7);
 const RESTORED_REVISION: u64 = 1_800_000_000_000_000;
@@ -68,7 +69,7 @@ fn sole_voter_halts_if_another_ensemble_lists_its_address() {
 fn copy_from_before_formation_halts_despite_known_disk() {
     let result = foreign_reply(ProbeOrigin::Invitation, SenderRecord::SameDisk, true);
     let reason = node_state(membership(1), 1).ensemble_conflict(&[result]);
-    assert!(matches!(reason, Some(HaltReason::TwinOfMember { .. })));
+    assert_matches!(reason, Some(HaltReason::TwinOfMember { .. }));
 }
 
 #[test]
@@ -92,7 +93,7 @@ fn configured_addresses_must_not_all_belong_to_another_ensemble() {
     let mut own = other.clone();
     own.reply.cluster = Some(OWN_CLUSTER);
     assert_eq!(node.ensemble_conflict(&[other.clone(), own]), None);
-    assert!(matches!(node.ensemble_conflict(&[other]), Some(HaltReason::ForeignPeer { .. })));
+    assert_matches!(node.ensemble_conflict(&[other]), Some(HaltReason::ForeignPeer { .. }));
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod survivors;
 mod uncommitted;
 
 use crate::network::{LATENCY_MICROS, MICROS_PER_SECOND, Packet, TestNetwork, initial_history, n};
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use zabkeeper_core::types::{
@@ -461,17 +462,17 @@ fn invalid_changes_are_rejected() {
         kind: MemberKind::Voter,
     };
     let error = refused(&mut cluster, vec![reused_address.clone()]);
-    assert!(matches!(error, ChangeError::DuplicateAddress(_)), "{error:?}");
+    assert_matches!(error, ChangeError::DuplicateAddress(_));
     // A new node may use the address of a node that the same change removes.
     let request = cluster.change_request(vec![remove_step(2), reused_address]);
     assert_eq!(cluster.check_admin(&request), Ok(()));
     let stale_request = cluster.change_request(vec![remove_step(3)]);
     cluster.begin_change(vec![add_step(4, MemberKind::Learner)]);
     cluster.await_change();
-    assert!(matches!(cluster.check_admin(&stale_request), Err(ChangeError::Stale(_))));
+    assert_matches!(cluster.check_admin(&stale_request), Err(ChangeError::Stale(_)));
     cluster.begin_change(vec![add_step(5, MemberKind::Voter)]);
     cluster.net.advance(MICROS_PER_SECOND);
-    assert!(matches!(refused(&mut cluster, vec![remove_step(3)]), ChangeError::Running(_)));
+    assert_matches!(refused(&mut cluster, vec![remove_step(3)]), ChangeError::Running(_));
 }
 
 #[test]
@@ -503,7 +504,7 @@ fn addresses_can_be_set_while_another_change_waits() {
     cluster.submit_admin(request.clone());
     assert_eq!(cluster.check_admin(&request), Ok(()), "it is repeated while it is being committed");
     let cancelled = cluster.check_admin(&AdminRequest::Cancel(waiting));
-    assert!(matches!(cancelled, Err(ChangeError::Stale(_))), "{cancelled:?}");
+    assert_matches!(cancelled, Err(ChangeError::Stale(_)));
     cluster.net.advance(MICROS_PER_SECOND);
     assert_eq!(cluster.membership().members()[&n(4)].addresses, addresses(9));
     let status =

@@ -2,6 +2,7 @@
 //! arrive, and delays its acknowledgements while its state store is behind.
 
 use super::*;
+use std::assert_matches;
 use zabkeeper_core::zab::Upcall;
 
 const COMMAND_BYTES: usize = 1 << 10;
@@ -132,7 +133,7 @@ fn leader_sends_commit_index_during_sync() {
     });
     let sent: Vec<_> = sent.collect();
     let commit = Message::Commit { epoch: e(2), upto: t(1, 1) };
-    assert!(matches!(sent.first(), Some(Message::LogEntries { .. })), "{sent:?}");
+    assert_matches!(sent.first(), Some(Message::LogEntries { .. }), "{sent:?}");
     assert_eq!(sent.get(1), Some(&&commit), "{sent:?}");
 }
 

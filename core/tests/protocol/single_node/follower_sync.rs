@@ -326,7 +326,7 @@ fn leader_resumes_snapshot_at_follower_offset() {
     assert!(harness.has_sent(|msg| *msg == Message::SnapshotResume { at: at.txid, from: 70_000 }));
     let resent = harness.sent_chunks();
     assert_eq!(resent.first().map(|(from, _)| *from), Some(70_000));
-    assert!(resent.windows(2).all(|pair| pair[0].0 + pair[0].1 == pair[1].0), "{resent:?}");
+    assert!(resent.array_windows().all(|[a, b]| a.0 + a.1 == b.0), "{resent:?}");
     assert!(!harness.upcalls.iter().any(|upcall| matches!(upcall, Upcall::OpenSnapshot(_))));
 }
 

@@ -3,6 +3,7 @@
 //! start.
 
 use super::*;
+use std::assert_matches;
 
 /// Lets node 2 reconnect and report `boot_tokens`, the random numbers that identify its starts.
 /// Returns the leader's reply.
@@ -29,10 +30,7 @@ fn only_one_of_two_copies_of_a_disk_is_accepted() {
     let mut harness = NodeHarness::established_leader();
     // Node 2 restarts with a new boot token, the random number that identifies this start. The
     // leader records the boot token once node 2 has the leader's history.
-    assert!(matches!(
-        reconnect_with(&mut harness, restarted(20)),
-        Some(Message::LeaderInfo { .. })
-    ));
+    assert_matches!(reconnect_with(&mut harness, restarted(20)), Some(Message::LeaderInfo { .. }));
     let last = harness.node.log().last();
     harness.receive(CONN2, Message::EpochAck(EpochAck { current: e(2), ..epoch_ack(last) }));
     assert!(!harness.has_note(&Note::LivesProposed(1)), "not before its disk is in the epoch");
@@ -44,12 +42,9 @@ fn only_one_of_two_copies_of_a_disk_is_accepted() {
     assert_eq!(reconnect_with(&mut harness, restarted(21)), refused);
     assert_eq!(reconnect_with(&mut harness, initial_boot_tokens(2)), refused);
     // The leader accepts node 2 with its current disk, even after another restart.
-    assert!(matches!(
-        reconnect_with(&mut harness, restarted(20)),
-        Some(Message::LeaderInfo { .. })
-    ));
+    assert_matches!(reconnect_with(&mut harness, restarted(20)), Some(Message::LeaderInfo { .. }));
     let next = restarted(20).after_boot(None, true, BootToken::new(22));
-    assert!(matches!(reconnect_with(&mut harness, next), Some(Message::LeaderInfo { .. })));
+    assert_matches!(reconnect_with(&mut harness, next), Some(Message::LeaderInfo { .. }));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Tests which votes a node accepts, and what its own votes contain.
 
 use super::*;
+use std::assert_matches;
 
 #[test]
 fn an_established_leader_only_answers_votes_of_looking_nodes() {
@@ -35,7 +36,7 @@ fn votes_from_non_members_and_other_clusters_are_rejected() {
         Action::NotifyRejected { why, .. } => Some(why),
         _ => None,
     });
-    assert!(matches!(
+    assert_matches!(
         rejections.collect::<Vec<_>>()[..],
         [
             Rejection::WrongCluster { .. },
@@ -43,7 +44,7 @@ fn votes_from_non_members_and_other_clusters_are_rejected() {
             Rejection::NotMember { .. },
             Rejection::WrongDisk
         ]
-    ));
+    );
     assert!(harness.has_note(&Note::DuplicateId(n(3))));
     assert!(harness.has_note(&Note::StrangerVote(n(8))));
 }

@@ -39,8 +39,7 @@ pub(super) fn if_match(headers: &HeaderMap) -> Result<Option<Vec<ExpectedState>>
     let lists: Vec<_> = lists.collect::<Result<_, _>>().map_err(|_| invalid())?;
     let tags: Vec<_> = lists.iter().flat_map(|list| list.split(',')).map(str::trim).collect();
     let is_tag = |tag: &&str| {
-        let is_quoted =
-            tag.strip_prefix("W/").unwrap_or(tag).starts_with('"') && tag.ends_with('"');
+        let is_quoted = tag.trim_prefix("W/").starts_with('"') && tag.ends_with('"');
         is_quoted || parse_tag(tag).is_some()
     };
     match tags[..] {
@@ -64,9 +63,10 @@ pub(super) fn reject(headers: &HeaderMap, name: &HeaderName) -> Result<(), HttpE
 /// True if `If-None-Match` says that the client has the current value.
 pub(super) fn is_not_modified(headers: &HeaderMap, stat: &Stat) -> bool {
     let lists = headers.get_all(IF_NONE_MATCH).iter().filter_map(|list| list.to_str().ok());
-    lists.flat_map(|list| list.split(',')).map(str::trim).any(|tag| {
-        tag == "*" || parse_tag(tag.strip_prefix("W/").unwrap_or(tag)) == Some(stat.modified)
-    })
+    lists
+        .flat_map(|list| list.split(','))
+        .map(str::trim)
+        .any(|tag| tag == "*" || parse_tag(tag.trim_prefix("W/")) == Some(stat.modified))
 }
 
 /// True if a key that was read meets a condition of this module.
@@ -79,7 +79,7 @@ pub(super) fn is_met(expected: &ExpectedState, stat: Option<&Stat>) -> bool {
 }
 
 fn parse_tag(tag: &str) -> Option<Revision> {
-    let unquoted = tag.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    let unquoted = tag.strip_circumfix('"', '"');
     unquoted.unwrap_or(tag).parse().ok().map(Revision::new)
 }
 

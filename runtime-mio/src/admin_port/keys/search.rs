@@ -93,7 +93,7 @@ impl Search {
     fn parse(params: &KeyParams, parent: Path) -> Result<Self, HttpError> {
         params.allow_only(&["list", "contains", "order", "values", "partial", "limit", "after"])?;
         let order_text = params.text("order").unwrap_or("name");
-        let order = match order_text.strip_prefix('-').unwrap_or(order_text) {
+        let order = match order_text.trim_prefix('-') {
             "name" => Order::Name,
             "created" => Order::Created,
             "sequence" => Order::Sequence,

@@ -46,7 +46,7 @@ impl NativePorts {
     }
 
     pub(crate) fn is_single_server(&self) -> bool {
-        self.lines.windows(2).all(|pair| pair[0].0 == pair[1].0) && !self.lines.is_empty()
+        self.lines.array_windows().all(|[a, b]| a.0 == b.0) && !self.lines.is_empty()
     }
 
     pub(crate) fn write(&self, dir: &Path) -> Result<(), OpenError> {

@@ -5,6 +5,7 @@ use crate::server::server_lines::report::{
 };
 use crate::server::server_lines::tests::lines;
 use crate::server::takeover::decision::{Action, Takeover, compare_servers, find_newest};
+use std::assert_matches;
 
 fn servers(own_id: u32, count: u32) -> ServerList {
     ServerList { own_id, lines: lines(0..count) }
@@ -76,6 +77,6 @@ fn promise_holds_when_the_line_of_its_server_is_dropped() {
     let other = Takeover::new(listed(2), 8, StoredData::Empty, false, None);
     let report = Some(Report::new(&listed(2), Stage::Offering(other.offer())));
     let action = first.step(&[(2, Peer { report, failures: Vec::new() })].into());
-    assert!(matches!(&action, Action::Wait(whom) if whom.starts_with("server.1 ")), "{action:?}");
+    assert_matches!(&action, Action::Wait(whom) if whom.starts_with("server.1 "));
     assert!(!first.offer().is_ready);
 }

@@ -456,6 +456,7 @@ fn list_dir(dir: &Path) -> io::Result<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
     use std::collections::BTreeMap;
     use zabkeeper_core::types::{BootToken, ClusterId, Incarnation, NodeId};
     use zabkeeper_core::zab::{Member, Membership};
@@ -481,7 +482,7 @@ mod tests {
         let joined = Membership::new(at, ClusterId::new(7), members([1, 2, 3]));
         assert!(start_node(&joined, 1).unwrap());
         let error = start_node(&Membership::initial(members([3, 4, 5])), 2).unwrap_err();
-        assert!(matches!(error, OpenError::WrongCluster { .. }), "{error}");
+        assert_matches!(error, OpenError::WrongCluster { .. }, "{error}");
         assert!(!start_node(&joined, 3).unwrap(), "the directory was initialised again");
     }
 }

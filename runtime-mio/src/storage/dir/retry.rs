@@ -6,6 +6,7 @@ use super::reserve::{self, DiskReservePurpose, RefillGuard};
 use rustix::io::Errno;
 use std::cell::{Cell, RefCell};
 use std::io;
+use std::mem::DropGuard;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -55,13 +56,8 @@ impl RetryScope {
     /// Runs `work`. This scope determines how long the operations in `work` wait for disk space or
     /// file descriptors.
     pub(crate) fn run<T>(self, work: impl FnOnce() -> T) -> T {
-        struct ScopeGuard(Option<RetryScope>);
-        impl Drop for ScopeGuard {
-            fn drop(&mut self) {
-                CURRENT_SCOPE.set(self.0.take());
-            }
-        }
-        let _guard = ScopeGuard(CURRENT_SCOPE.replace(Some(self)));
+        let _guard =
+            DropGuard::new(CURRENT_SCOPE.replace(Some(self)), |outer| CURRENT_SCOPE.set(outer));
         work()
     }
 }

@@ -6,7 +6,7 @@ pub(crate) fn segment_name(number: u64) -> String {
 
 /// Parses the name of a segment file. `None` for other files.
 pub(crate) fn parse_segment_name(name: &str) -> Option<u64> {
-    let digits = name.strip_prefix("journal-")?.strip_suffix(".zkj")?;
+    let digits = name.strip_circumfix("journal-", ".zkj")?;
     let number = digits.parse().ok()?;
     (segment_name(number) == name).then_some(number)
 }
@@ -33,7 +33,7 @@ pub(crate) fn archive_name(number: u64) -> String {
 
 /// Parses a name that [`archive_name`] has returned. `None` for other names.
 pub(crate) fn parse_archive_name(name: &str) -> Option<u64> {
-    let digits = name.strip_prefix("past-")?.strip_suffix(".zkj")?;
+    let digits = name.strip_circumfix("past-", ".zkj")?;
     let number = digits.parse().ok()?;
     (archive_name(number) == name).then_some(number)
 }

@@ -102,6 +102,7 @@ impl Manifest {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[test]
     fn format_is_stable_and_truncation_is_detected() {
@@ -116,7 +117,7 @@ mod tests {
         assert_eq!(Manifest::decode(&bytes, dir, "dir").unwrap(), manifest);
         for end in (0..bytes.len()).filter(|end| (end / 8) % 4 != 0 || end % 8 != 0) {
             let result = Manifest::decode(&bytes[..end], dir, "dir");
-            assert!(matches!(result, Err(OpenError::Damaged(_))), "{end}");
+            assert_matches!(result, Err(OpenError::Damaged(_)), "{end}");
         }
         let mut old_format = bytes;
         old_format[7] = 1;

@@ -322,13 +322,14 @@ pub(crate) fn failed_flush_count() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
     use std::ops::Range;
 
     #[test]
     fn full_disk_is_no_damage_although_sled_drops_its_code() {
         let copy = sled::Error::Io(io::Error::from_raw_os_error(libc::ENOSPC)).clone();
         let error = catch_sled_panic::<()>(|| Err(copy)).unwrap_err();
-        assert!(matches!(read_error(error, Path::new("dir"), "dir"), OpenError::Io { .. }));
+        assert_matches!(read_error(error, Path::new("dir"), "dir"), OpenError::Io { .. });
     }
 
     #[test]
@@ -336,7 +337,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         check_no_blobs(dir.path()).unwrap();
         fs::write(dir.path().join("blobs"), "").unwrap();
-        assert!(matches!(check_no_blobs(dir.path()), Err(OpenError::Io { .. })));
+        assert_matches!(check_no_blobs(dir.path()), Err(OpenError::Io { .. }));
     }
 
     const SIZES: SledSizes = SledSizes { segment_bytes: 16 << 10, cache_bytes: 1 << 20 };

@@ -80,7 +80,7 @@ fn may_be_sled_call(fd: c_int, flags: c_uint) -> bool {
     let Ok(path) = fs::read_link(format!("/proc/self/fd/{fd}")) else { return true };
     let Some(name) = path.file_name().map(OsStrExt::as_bytes) else { return true };
     // The kernel appends this remark to the name of a deleted file.
-    name.strip_suffix(b" (deleted)").unwrap_or(name) == SLED_FILE_NAME
+    name.trim_suffix(b" (deleted)") == SLED_FILE_NAME
 }
 
 fn fdatasync_counted(fd: c_int) -> c_int {

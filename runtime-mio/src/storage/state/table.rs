@@ -65,7 +65,7 @@ pub(crate) fn table_name(number: u64) -> String {
 
 /// Parses the name of a table's file. `None` for other files.
 pub(crate) fn parse_table_name(name: &str) -> Option<u64> {
-    let number = name.strip_prefix("table-")?.strip_suffix(".zkt")?.parse().ok()?;
+    let number = name.strip_circumfix("table-", ".zkt")?.parse().ok()?;
     (table_name(number) == name).then_some(number)
 }
 

@@ -10,6 +10,7 @@ use crate::storage::journal::file_names::{is_spare_segment_name, segment_name};
 use crate::storage::journal::segment::{self, HEADER_BYTES, RecordKind, SegmentHeader};
 use crate::storage::journal::writer::{Journal, JournalOptions};
 use crate::storage::journal::{codec, recovery};
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 use zabkeeper_core::types::{BootToken, Epoch, Rng};
@@ -272,9 +273,7 @@ fn unknown_record_is_reported_as_unsupported() {
         bytes[end..end + newer.len()].copy_from_slice(&newer);
         let recovered = recover_state(disk).map(drop);
         let expected = end as u64;
-        assert!(
-            matches!(recovered, Err(OpenError::Unsupported { offset, .. }) if offset == expected)
-        );
+        assert_matches!(recovered, Err(OpenError::Unsupported { offset, .. }) if offset == expected);
     }
 }
 
@@ -334,7 +333,7 @@ fn flipped_bit_after_clean_close_is_always_detected() {
         let mut disk = writer.fs.current_image();
         disk.file_bytes_mut(&name)[byte] ^= 1 << rng.below(8);
         let recovered = recover_state(disk);
-        assert!(matches!(recovered, Err(OpenError::Damaged(_))), "byte {byte}");
+        assert_matches!(recovered, Err(OpenError::Damaged(_)), "byte {byte}");
     }
 }
 
@@ -352,7 +351,7 @@ fn truncated_or_missing_segment_is_corruption() {
         let mut truncated = disk.clone();
         let size = truncated.file_bytes_mut(name).len() as u64;
         truncated.file_bytes_mut(name).truncate(rng.below(size) as usize);
-        assert!(matches!(recover_state(truncated), Err(OpenError::Damaged(_))), "{name}");
+        assert_matches!(recover_state(truncated), Err(OpenError::Damaged(_)), "{name}");
         if index > 0 {
             let mut missing = disk.clone();
             missing.lose_file(name);

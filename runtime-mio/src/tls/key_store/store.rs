@@ -32,7 +32,7 @@ impl StorePassword {
             .ok_or_else(|| StoreProblem::PasswordTooLarge(path.clone()))?;
         // ZooKeeper removes one line break, and keeps all other white space.
         let text = String::from_utf8_lossy(&bytes);
-        Ok(text.strip_suffix('\n').unwrap_or(&text).to_owned())
+        Ok(text.trim_suffix('\n').to_owned())
     }
 }
 

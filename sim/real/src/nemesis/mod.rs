@@ -188,12 +188,11 @@ impl<'a> Nemesis<'a> {
         self.wait_until("all nodes serve and have the same state", |nemesis| {
             let statuses: Vec<_> =
                 (0..NODE_COUNT).filter_map(|node| nemesis.ensemble.status(node)).collect();
-            let is_same_state = |pair: &[Status]| {
-                (pair[0].applied, pair[0].digest) == (pair[1].applied, pair[1].digest)
-            };
+            let is_same_state =
+                |[a, b]: &[Status; 2]| (a.applied, a.digest) == (b.applied, b.digest);
             nemesis.are_all_serving()
                 && statuses.len() == NODE_COUNT
-                && statuses.windows(2).all(is_same_state)
+                && statuses.array_windows().all(is_same_state)
         })
     }
 

@@ -75,9 +75,7 @@ impl DroppedNodes {
             }
             return;
         }
-        if let Some(limited) =
-            path.strip_prefix(QUOTA_ROOT).and_then(|rest| rest.strip_suffix(QUOTA_LIMITS_SUFFIX))
-        {
+        if let Some(limited) = path.strip_circumfix(QUOTA_ROOT, QUOTA_LIMITS_SUFFIX) {
             self.quotas.push(|| excerpt(limited));
         }
     }

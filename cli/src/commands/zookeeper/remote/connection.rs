@@ -227,6 +227,7 @@ impl Write for DeadlineSocket {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
     use std::net::TcpListener;
     use std::thread;
     use zabkeeper_zookeeper::jute::Writer;
@@ -254,10 +255,10 @@ mod tests {
     fn invalid_and_incomplete_replies_are_errors() {
         let list = Request::GetChildren2 { path: "/".into(), watch: false };
         let error = |reply: &[u8]| call_with_reply(&list, reply).unwrap_err();
-        assert!(matches!(error(&i32::MAX.to_be_bytes()), RemoteError::OversizedReply { .. }));
-        assert!(matches!(error(&(-2_i32).to_be_bytes()), RemoteError::Malformed));
-        assert!(matches!(error(&(200_i32 << 20).to_be_bytes()), RemoteError::Timeout));
-        assert!(matches!(error(b""), RemoteError::Timeout));
+        assert_matches!(error(&i32::MAX.to_be_bytes()), RemoteError::OversizedReply { .. });
+        assert_matches!(error(&(-2_i32).to_be_bytes()), RemoteError::Malformed);
+        assert_matches!(error(&(200_i32 << 20).to_be_bytes()), RemoteError::Timeout);
+        assert_matches!(error(b""), RemoteError::Timeout);
 
         let no_node_with_xid = |xid| {
             let mut reply = Vec::new();
@@ -267,6 +268,6 @@ mod tests {
             reply
         };
         assert_eq!(call_with_reply(&list, &no_node_with_xid(1)).unwrap(), Response::Error(-101));
-        assert!(matches!(error(&no_node_with_xid(2)), RemoteError::Malformed));
+        assert_matches!(error(&no_node_with_xid(2)), RemoteError::Malformed);
     }
 }

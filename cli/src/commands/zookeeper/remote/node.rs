@@ -158,6 +158,7 @@ pub(crate) const fn child_creations(stat: &ZkStat) -> i32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     fn read_with(path: &str, stats: [ZkStat; 3], children: &[&str]) -> NodeRead {
         let names = children.iter().map(|&name| name.to_owned()).collect();
@@ -177,7 +178,7 @@ mod tests {
         let read = read_with("/a", [first, second, third], &["b"]);
         assert_eq!(read.found().unwrap().stat, ZkStat { version: 0, ..third });
         let recreated = ZkStat { czxid: 8, ..first };
-        assert!(matches!(read_with("/a", [first, recreated, recreated], &[]), NodeRead::Missing));
+        assert_matches!(read_with("/a", [first, recreated, recreated], &[]), NodeRead::Missing);
     }
 
     #[test]

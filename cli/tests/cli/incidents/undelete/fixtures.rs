@@ -4,6 +4,7 @@ use crate::cli_support::RunOutput;
 use crate::incidents::fixtures::{save_backup, zookeeper_client};
 use crate::support::{Http, HttpReply, TestNode, key, read_node_token};
 use crate::zookeeper_client::{ZkClient, create_request, set_request};
+use std::assert_matches;
 use std::fs::File;
 use std::io::BufReader;
 use zabkeeper_core::api::{Acl, Command, Path, Permissions, UndeleteAction, UndeleteKey};
@@ -45,9 +46,7 @@ pub(super) fn create_app(node: &TestNode, further_keys: usize) {
             Request::Create(Create { acl, ..create })
         });
         let response = client.call(&Request::Multi(creates.collect()));
-        assert!(
-            matches!(response, Response::Multi(all) if matches!(all[0], Response::Created(..)))
-        );
+        assert_matches!(response, Response::Multi(all) if matches!(all[0], Response::Created(..)));
     }
     client.call(&Request::CloseSession);
 }

@@ -66,7 +66,7 @@ fn a_new_ca_ends_old_connections_in_turn_and_old_keys_at_once() {
     let node_dirs = ["n1", "n2", "n3"].map(|name| nodes.tls_dir(name));
     let authority = Authority::load(&nodes.dir().join("authority")).unwrap();
     let mut authority = authority.start_replacement(Validity::authority()).unwrap();
-    let validity = Validity::from_now(Duration::from_secs(100 * 24 * 3600));
+    let validity = Validity::from_now(Duration::from_hours(100 * 24));
     let renewed = authority.issue_node(&[""; 0], validity).unwrap();
     node_dirs.iter().for_each(|dir| renewed.write(dir).unwrap());
     wait_until("all nodes reload", || FOUNDERS.iter().all(|id| expiry(&nodes, *id) != old_expiry));

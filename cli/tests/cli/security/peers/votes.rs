@@ -6,6 +6,7 @@ use super::{
 };
 use crate::cli_support::wait_until;
 use crate::support::{Port, TestEnsemble};
+use std::assert_matches;
 use std::net::TcpListener;
 use std::sync::Arc;
 use zabkeeper_core::types::{Epoch, Txid};
@@ -106,7 +107,7 @@ fn check_replays_and_forgeries(nodes: &TestEnsemble) -> Vec<u8> {
     mailbox.send(&accepted, &nodes[N1].addr(Port::Election));
     let answer = mailbox.receive();
     let opened = keys.open(&answer).unwrap().datagram;
-    assert!(matches!(opened, Datagram::Rejected { reason: Rejection::NotMember { .. }, .. }));
+    assert_matches!(opened, Datagram::Rejected { reason: Rejection::NotMember { .. }, .. });
 
     let mut forged = seal(&mut keys, N1, &vote);
     *forged.last_mut().unwrap() ^= 1;

@@ -6,6 +6,7 @@ use crate::support::Port;
 use crate::zookeeper_client::{ZkClient, create_request};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
+use std::assert_matches;
 use std::{fs, iter};
 use zabkeeper_zookeeper::client::{CreateFlags, Request, Response, SetWatches};
 
@@ -121,7 +122,7 @@ fn node_in_512_mib_survives_with_all_budgets_full() {
     for index in 0.. {
         let create = create_request(&format!("/{index}"), &value, CreateFlags::Persistent);
         let Some(response) = writer.try_call(&create) else { break };
-        assert!(matches!(response, Response::Created(..)), "{response:?}");
+        assert_matches!(response, Response::Created(..));
     }
     let _last_client = writer.resume_at(&addr).unwrap();
 

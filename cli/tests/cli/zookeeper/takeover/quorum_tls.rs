@@ -13,6 +13,7 @@ use crate::zookeeper::tls::pki::{Dialer, KeyStore, SelfSigned, params};
 use crate::zookeeper_client::ZkClient;
 use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
 use serde_json::{Value, json};
+use std::assert_matches;
 use std::net::TcpStream;
 use std::{fs, thread};
 use zabkeeper_core::api::Permissions;
@@ -111,7 +112,7 @@ fn zookeeper_port_with_the_same_stores_gives_each_certificate_only_its_x509_id()
     let mut plain = ZkClient::connect(node.addr(Port::ZooKeeper));
     let acl = vec![AclItem::new(Permissions::ALL, "x509", r"CN=broker,O=Example\, Inc.")];
     let create = Create { acl, ..Create::new("/own", None, CreateFlags::Persistent) };
-    assert!(matches!(plain.call(&Request::Create(create)), Response::Created(..)));
+    assert_matches!(plain.call(&Request::Create(create)), Response::Created(..));
     let dialer = Dialer::new(node.addr(Port::ZooKeeperTls), &ca.store.cert);
     let may_read = |store: &KeyStore| {
         let get = Request::GetData { path: "/own".into(), watch: false };

@@ -6,6 +6,7 @@ use crate::security::certificates::Certificates;
 use crate::support::{Port, TestNode, own_host, unused_addr};
 use crate::zookeeper_client::{ZkClient, create_request, send_word};
 use serde_json::{Value, json};
+use std::assert_matches;
 use std::fs;
 use zabkeeper_zookeeper::client::{CreateFlags, Request};
 
@@ -216,5 +217,5 @@ fn start_warns_of_lost_settings_but_not_of_general_differences() {
     let log = machines[0].node.log();
     let warnings: Vec<_> =
         log.lines().filter(|line| line.contains("WARN") && line.contains("zoo.cfg")).collect();
-    assert!(matches!(warnings[..], [only] if only.contains("forceSync")), "{log}");
+    assert_matches!(warnings[..], [only] if only.contains("forceSync"), "{log}");
 }

@@ -9,6 +9,7 @@ use crate::zookeeper_client::{ZkClient, send_word};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rustls::version::{TLS12, TLS13};
 use serde_json::json;
+use std::assert_matches;
 use zabkeeper_core::api::{Permissions, ZkError};
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response};
 
@@ -34,7 +35,7 @@ fn both_listeners_are_one_port_and_a_subject_is_an_id() {
     let mut plain = ZkClient::connect(node.addr(Port::ZooKeeper));
     let acl = vec![AclItem::new(Permissions::ALL, "x509", r"CN=kafka,O=Example\, Inc.")];
     let create = Create { acl, ..Create::new("/a", Some(b"x".to_vec()), CreateFlags::Persistent) };
-    assert!(matches!(plain.call(&Request::Create(create)), Response::Created(..)));
+    assert_matches!(plain.call(&Request::Create(create)), Response::Created(..));
     assert_eq!(owner.get_and_watch("/a"), b"x");
     let get = Request::GetData { path: "/a".into(), watch: false };
     let mut others = [Some(&ca.issue("other", &[])), None].map(|it| dialer.connect(it).unwrap());

@@ -11,6 +11,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ClientConnection, StreamOwned, SupportedProtocolVersion};
+use std::assert_matches;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -131,6 +132,6 @@ impl Dialer {
     pub(crate) fn expect_alert(&self, store: Option<&KeyStore>) {
         let error = self.open(store).read(&mut [0]).unwrap_err();
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
-        assert!(matches!(cause, Some(rustls::Error::AlertReceived(_))), "{error}");
+        assert_matches!(cause, Some(rustls::Error::AlertReceived(_)), "{error}");
     }
 }

@@ -8,6 +8,7 @@ use crate::support::{Port, TestNode};
 use crate::zookeeper_client::{ZkClient, create_request, set_request};
 use rustls::version::TLS12;
 use serde_json::{Value, json};
+use std::assert_matches;
 use zabkeeper_core::api::{Permissions, ZkError};
 use zabkeeper_runtime_mio::certs::{Authority, Validity};
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response};
@@ -143,7 +144,7 @@ fn expect_acls_to_bind(secure: &SecureNode, store: &KeyStore) {
     let mut client = secure.dialer.connect(Some(store)).unwrap();
     let acl = vec![AclItem::new(Permissions::ALL, "x509", "CN=other")];
     let create = Create { acl, ..Create::new("/secret", None, CreateFlags::Ephemeral) };
-    assert!(matches!(client.call(&Request::Create(create)), Response::Created(..)));
+    assert_matches!(client.call(&Request::Create(create)), Response::Created(..));
     assert_eq!(client.call(&set_request("/secret", b"x")), NO_AUTH);
     assert_eq!(client.call(&Request::GetData { path: "/secret".into(), watch: false }), NO_AUTH);
     client.call(&Request::CloseSession);

@@ -6,6 +6,7 @@ use crate::api::{
     ANY_VERSION, AccessQuery, Acl, AclDenial, AclEntry, Permissions, ZkId, ZkLifetime, ZkOp,
     ZkRead, ZkRequest, ZkResponse,
 };
+use core::assert_matches;
 
 /// An ACL that permits nothing but its replacement.
 fn hiding_acl() -> Acl {
@@ -27,13 +28,13 @@ impl AccessHarness {
     fn write_zookeeper(&mut self, op: ZkOp) {
         let conn = self.open_zookeeper_session();
         let response = self.call_zookeeper(conn, ZkRequest::Write(vec![op]));
-        assert!(matches!(response, ZkResponse::Written(Ok(_))), "{response:?}");
+        assert_matches!(response, ZkResponse::Written(Ok(_)));
     }
 
     fn start_watch(&mut self, identity: VerifiedIdentity, key: &str) -> ConnId {
         let conn = self.connect_with_tls(identity);
         let response = response(self.call(conn, watch_op(key)));
-        assert!(matches!(response, Response::Changes(_)), "{response:?}");
+        assert_matches!(response, Response::Changes(_));
         conn
     }
 

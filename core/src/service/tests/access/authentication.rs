@@ -4,6 +4,7 @@ use super::*;
 use crate::api::UserId;
 use crate::api::{Attachment, Secret, SessionCommand};
 use crate::types::{Revision, SessionId};
+use core::assert_matches;
 
 #[test]
 fn pipelined_requests_wait_for_the_lookup_of_a_new_token() {
@@ -64,7 +65,7 @@ fn node_without_a_leader_authenticates_known_users() {
     harness.node.send(unknown, 1, Op::Authenticate(Some(UNKNOWN_TOKEN)));
     assert!(harness.node.read_all().is_empty());
     let [_, status] = harness.replies(known).try_into().unwrap();
-    assert!(matches!(response(status), Response::Status(_)));
+    assert_matches!(response(status), Response::Status(_));
     assert_eq!(harness.replies(unknown), [refused(Refusal::NoLeader)]);
 }
 

@@ -3,6 +3,7 @@
 use super::*;
 use crate::api::{Attachment, SessionSeq};
 use crate::types::SessionId;
+use core::assert_matches;
 
 const LEADERLESS: NodeBacklog = NodeBacklog { is_leaderless: true, ..NO_BACKLOG };
 const LOCAL: ReadLevel = ReadLevel::Local(Revision::ZERO);
@@ -42,7 +43,7 @@ fn requests_wait_for_the_permissions_that_the_log_has_yet_to_bring() {
             harness.node.send(conn, 1, op.clone());
             let requests = harness.node.read_all();
             let [lookup] = requests.as_slice() else { panic!("{op:?}: {requests:?}") };
-            assert!(matches!(lookup.request, Request::Read { level: ReadLevel::Linearizable, .. }));
+            assert_matches!(lookup.request, Request::Read { level: ReadLevel::Linearizable, .. });
             harness.change(AccessCommand::SetMode(AccessMode::On));
             harness.change(AccessCommand::DeleteUser { user: name("ann") });
             harness.execute(requests);

@@ -4,6 +4,7 @@ use super::*;
 use crate::api::{
     AccessError, AccessQuery, CommandError, Credential, Secret, SessionCommand, Txn, UserId,
 };
+use core::assert_matches;
 
 pub(super) fn watch_op(key: &str) -> Op {
     let watch = Watch { path: path(key), reach: WatchScope::Subtree, values: true };
@@ -75,11 +76,11 @@ fn clients_cannot_name_their_caller() {
         read(Query::AsCaller(CallerId::Admin, Box::new(Query::Get { path: path("b") }))),
         read(Query::Access(Box::new(AccessQuery::Identify(VerifiedIdentity::Admin)))),
     ] {
-        assert!(matches!(harness.call(conn, op.clone()), RequestResult::Invalid(_)));
-        assert!(matches!(harness.call_locally(op), RequestResult::Invalid(_)));
+        assert_matches!(harness.call(conn, op.clone()), RequestResult::Invalid(_));
+        assert_matches!(harness.call_locally(op), RequestResult::Invalid(_));
     }
     let undelete = Op::Write(Command::Undelete([].into()));
-    assert!(matches!(harness.call(conn, undelete), RequestResult::Invalid(_)));
+    assert_matches!(harness.call(conn, undelete), RequestResult::Invalid(_));
 }
 
 #[test]
@@ -115,7 +116,7 @@ fn watch_ends_without_reporting_changes_after_the_revocation() {
         harness.change(add_user("bob", None));
         harness.apply_as_admin(set_key("a/before"));
         let [report] = harness.replies(conn).try_into().unwrap();
-        assert!(matches!(response(report), Response::Changes(report) if report.changes.len() == 1));
+        assert_matches!(response(report), Response::Changes(report) if report.changes.len() == 1);
 
         harness.change(revocation);
         harness.apply_as_admin(set_key("a/after"));
@@ -254,6 +255,6 @@ fn log_only_reports_clients_without_a_user_that_use_no_key() {
     for op in [Op::Status, keepalive, Op::Authenticate(None)] {
         response(harness.call(conn, op));
         let kinds = harness.audit_kinds();
-        assert!(matches!(*kinds, [AuditKind::Denied { is_enforced: false, .. }]), "{kinds:?}");
+        assert_matches!(*kinds, [AuditKind::Denied { is_enforced: false, .. }], "{kinds:?}");
     }
 }

@@ -5,6 +5,7 @@ use crate::api::{
     Acl, AclEntry, AclScheme, Permissions, Secret, ZOOKEEPER_FEATURE_LEVEL, ZkConnect, ZkError,
     ZkId, ZkIds, ZkLifetime, ZkOp, ZkRead, ZkRequest, ZkResponse,
 };
+use core::assert_matches;
 
 const SYNC_LIMIT_MILLIS: u64 = 10_000;
 const TIMEOUT_MILLIS: u64 = 30_000;
@@ -153,7 +154,7 @@ fn restarted_node_serves_its_recovered_state() {
     harness.node.transport.freshness = Some(Freshness::Recovered(Revision::new(4)));
     harness.lose_quorum_for(SYNC_LIMIT_MILLIS);
     let conn = harness.open_read_only();
-    assert!(matches!(harness.call_zookeeper(conn, exists("a")), ZkResponse::Stat(_)));
+    assert_matches!(harness.call_zookeeper(conn, exists("a")), ZkResponse::Stat(_));
 }
 
 #[test]
@@ -187,7 +188,7 @@ fn client_without_the_flag_still_needs_a_write() {
     let conn = harness.accept_zookeeper(None);
     harness.node.send(conn, 0, Op::ZooKeeper(ZkRequest::Connect(connect(None, 0))));
     let requests = harness.node.read_all();
-    assert!(matches!(requests[..], [ClientRequest { request: Request::Write(_), .. }]));
+    assert_matches!(requests[..], [ClientRequest { request: Request::Write(_), .. }]);
     harness.pass(0);
     assert_eq!((harness.zookeeper_replies(conn), harness.is_open(conn)), (vec![], false));
 }
@@ -206,7 +207,7 @@ fn writes_and_sync_fail_in_their_order_and_nothing_needs_the_leader() {
     }
     let requests = harness.node.read_all();
     for ClientRequest { request, .. } in &requests {
-        assert!(matches!(request, Request::Read { level: ReadLevel::Local(_), .. }), "{request:?}");
+        assert_matches!(request, Request::Read { level: ReadLevel::Local(_), .. });
     }
     harness.execute(requests);
     let refused = ZkResponse::Error(ZkError::NotReadOnly);
@@ -273,7 +274,7 @@ fn acls_and_roles_apply() {
         assert_eq!(harness.call_zookeeper(conn, packet), denied);
     }
     harness.call_zookeeper(conn, ZkRequest::SetIds(vec![owner].into()));
-    assert!(matches!(harness.call_zookeeper(conn, exists("a/private")), ZkResponse::Stat(_)));
+    assert_matches!(harness.call_zookeeper(conn, exists("a/private")), ZkResponse::Stat(_));
 }
 
 #[test]

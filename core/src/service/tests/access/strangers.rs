@@ -1,6 +1,7 @@
 //! The mode `require`, and the limits for clients that may do nothing.
 
 use super::*;
+use core::assert_matches;
 
 fn requiring_harness(configure: impl FnOnce(&mut Limits)) -> AccessHarness {
     let mut harness = AccessHarness::with_limits(AccessMode::Off, configure);
@@ -78,8 +79,8 @@ fn audit_events_are_bounded_and_counted() {
     }
     harness.call_locally(change_op(AccessCommand::DeleteUser { user: name("ann") }));
     let kinds = harness.audit_kinds();
-    assert!(matches!(
+    assert_matches!(
         kinds[4095..],
         [AuditKind::PlainText { .. }, AuditKind::Changed { .. }, AuditKind::Dropped { count: 904 }]
-    ));
+    );
 }

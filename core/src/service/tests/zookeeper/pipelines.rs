@@ -10,6 +10,7 @@ use crate::replica::application::Application;
 use crate::replica::tests::ensemble::{Ensemble, NODES};
 use crate::types::EntryMeta;
 use crate::zab::Event;
+use core::assert_matches;
 
 const REQUEST_COUNT: usize = 200;
 /// A follower's write is forwarded, proposed, flushed, acknowledged and committed.
@@ -91,7 +92,7 @@ impl Pipelines {
             assert_eq!(self.harness.transport.closed_conns, []);
             for reply in self.harness.client(conn).replies.drain(..).filter(|reply| !reply.is_event)
             {
-                assert!(matches!(reply.result, RequestResult::Done { .. }), "{reply:?}");
+                assert_matches!(reply.result, RequestResult::Done { .. }, "{reply:?}");
                 answered_ids.push(reply.id);
             }
             if answered_ids == ids {

@@ -14,6 +14,7 @@ use crate::types::Revision;
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::assert_matches;
 
 fn with_user(grants: &[(Permission, &str)]) -> (TreeFixture, CallerId) {
     let mut fixture = TreeFixture::at_access_level();
@@ -46,7 +47,7 @@ fn a_refusal_undoes_the_transaction_and_names_the_first_missing_permission() {
 #[test]
 fn a_revocation_applies_to_the_next_entry() {
     let (mut fixture, user) = with_user(&[(Permission::Write, "a")]);
-    assert!(matches!(fixture.apply_as(user, set("a", "1")), Response::Written(Ok(_))));
+    assert_matches!(fixture.apply_as(user, set("a", "1")), Response::Written(Ok(_)));
     fixture
         .administer(AccessCommand::RevokeRole { user: name("alice"), role: name("alice") })
         .unwrap();
@@ -104,7 +105,7 @@ fn admins_bypass_acls_only_on_the_native_port() {
         let write = Command::ZooKeeper(ZkCommand::Write { ids: ZkIds::default(), ops });
         fixture.apply_as(CallerId::Admin, sequenced(session, sequence, write))
     };
-    assert!(matches!(set_acl(1), Response::ZooKeeper(ZkResponse::Written(Ok(_)))));
+    assert_matches!(set_acl(1), Response::ZooKeeper(ZkResponse::Written(Ok(_))));
     let failure = ZkOpFailure { index: 0, error: ZkError::NoAuth };
     assert_eq!(set_acl(2), Response::ZooKeeper(ZkResponse::Written(Err(failure))));
     let errors = [CallerId::Admin, user_with_admin_role, CallerId::Process]

@@ -17,6 +17,7 @@ use crate::zab::KeepaliveGrace;
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::assert_matches;
 
 const DENIED: Response = Response::Session(Err(SessionError::Denied));
 
@@ -39,7 +40,7 @@ fn a_session_without_a_user_survives_the_migration() {
     let locked = fixture.apply(&lock);
     fixture.set_mode(AccessMode::LogOnly);
     let response = fixture.apply_as(bob, sequenced(session, 2, set("a", "")));
-    assert!(matches!(response, Response::Written(Ok(_))), "neither refused nor audited");
+    assert_matches!(response, Response::Written(Ok(_)), "neither refused nor audited");
     fixture.set_mode(AccessMode::On);
 
     let keepalive = |caller| Query::AsCaller(caller, Box::new(Query::Session(session)));
@@ -54,7 +55,7 @@ fn a_session_without_a_user_survives_the_migration() {
     assert_eq!(fixture.tree.refusal_on_arrival(&keepalive(alice)), None);
     assert_eq!(fixture.apply_as(alice, lock), locked);
     let response = fixture.apply_as(alice, sequenced(session, 3, set("a", "")));
-    assert!(matches!(response, Response::Written(Ok(_))));
+    assert_matches!(response, Response::Written(Ok(_)));
     assert_eq!(fixture.keys(), ["/a", "/lock"]);
     assert_eq!(split_audit(fixture.apply_as(bob, claim(session, SECRET))).1, DENIED);
 }
@@ -98,7 +99,7 @@ fn a_zookeeper_client_claims_its_session_by_resuming_it() {
         last_zxid_seen: Revision::ZERO,
     };
     let new = fixture.open_as(alice, Command::ZooKeeper(resume));
-    assert!(matches!(fixture.apply_as(alice, write(new)), Response::ZooKeeper(_)));
+    assert_matches!(fixture.apply_as(alice, write(new)), Response::ZooKeeper(_));
 }
 
 #[test]
@@ -163,7 +164,7 @@ fn stored_results_contain_no_audit_record() {
     let (mut fixture, alice, _) = with_two_users();
     let session = fixture.open_as(alice, open_native(SECRET));
     let add_user = |sequence| sequenced(session, sequence, access(new_user("carol", &[])));
-    assert!(matches!(fixture.apply_as(alice, add_user(1)), Response::Audited(_)));
+    assert_matches!(fixture.apply_as(alice, add_user(1)), Response::Audited(_));
     assert_eq!(fixture.apply_as(alice, add_user(1)), Response::PermissionDenied);
     let changed = Response::Access(Box::new(AccessResponse::Changed));
     assert_eq!(fixture.apply_as(CallerId::Admin, add_user(2)), changed);

@@ -17,6 +17,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use core::assert_matches;
 
 /// These digests differ only in their last byte, so the index cannot tell them apart.
 fn digest(last_byte: u8) -> TokenDigest {
@@ -210,7 +211,7 @@ fn permissions_can_be_taken_away_on_a_full_node() {
 fn count_until_limit(fixture: &mut TreeFixture, command: impl Fn(usize) -> AccessCommand) -> usize {
     let failure = (0..).find_map(|index| Some((index, fixture.administer(command(index)).err()?)));
     let (count, error) = failure.unwrap();
-    assert!(matches!(error, AccessError::TooLarge | AccessError::TooManyTokens), "{error}");
+    assert_matches!(error, AccessError::TooLarge | AccessError::TooManyTokens, "{error}");
     count
 }
 

@@ -16,6 +16,7 @@ use crate::store::tests::{path, set};
 use crate::types::Revision;
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use core::assert_matches;
 
 /// `/big` with a thousand children, whose names take eight bytes each in a reply.
 fn big_parent() -> ZkFixture {
@@ -102,9 +103,9 @@ fn reads_of_a_multi_read_fail_independently() {
 fn reply_above_its_limit_is_replaced() {
     let mut fixture = big_parent();
     let children = || ZkRead::GetChildren(path("big"));
-    assert!(matches!(fixture.read_within(children(), 8_000), ZkResponse::Children(..)));
+    assert_matches!(fixture.read_within(children(), 8_000), ZkResponse::Children(..));
     fixture.write(ZkOp::SetData { path: path("big"), data: data("value"), version: -1 }).unwrap();
-    assert!(matches!(fixture.read_within(ZkRead::GetData(path("big")), 1), ZkResponse::Data(..)));
+    assert_matches!(fixture.read_within(ZkRead::GetData(path("big")), 1), ZkResponse::Data(..));
     for (read, limit) in [
         (children(), 7_999),
         (children(), 10),

@@ -10,6 +10,7 @@ use crate::server::server_lines::readiness::{is_superseded, may_rejoin};
 use crate::server::server_lines::record::{Record, keep_lines};
 use crate::server::server_lines::report::{Lines, Report, ServerLine, ServerList, Stage};
 use crate::server::server_lines::survey::{Answer, Survey};
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use zabkeeper_core::types::{ChangeId, ClusterId, Epoch, Incarnation, Micros, NodeId, Txid};
@@ -217,7 +218,7 @@ fn address_of_a_command_gives_way_to_an_unchanged_line_only_after_a_while() {
     addresses.set("server", "server.2");
     ensemble.command(&[ChangeStep::SetAddresses { node: NodeId::new(2), addresses }]);
     let changes = Planner::new(&ensemble.leader(), &ensemble.survey(), false).changes();
-    assert!(matches!(&changes[..], [change] if !change.delay.is_zero()), "{changes:?}");
+    assert_matches!(&changes[..], [change] if !change.delay.is_zero(), "{changes:?}");
     ensemble.servers.insert("zk9".into(), ensemble.servers["zk2"].clone());
     ensemble.assert_waits(&["has the address zk9:2888, but its line has zk2:2888"]);
 }

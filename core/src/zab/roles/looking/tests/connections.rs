@@ -3,6 +3,7 @@
 use super::*;
 use crate::zab::error::CloseReason;
 use crate::zab::message::{Message, Rejection};
+use core::assert_matches;
 
 /// Node 2 has connected as a follower, and the nodes 3 and 4 are being asked.
 fn with_connections() -> Election {
@@ -12,7 +13,7 @@ fn with_connections() -> Election {
     for id in [3, 4] {
         looking.query_membership(&mut test.cx(), node(id));
         looking.on_connected(&mut test.cx(), conn(id), node(id));
-        assert!(matches!(test.take_messages()[..], [Message::FollowerInfo(_)]));
+        assert_matches!(test.take_messages()[..], [Message::FollowerInfo(_)]);
     }
     Election { test, looking }
 }
