@@ -304,6 +304,11 @@ fn each_side_has_its_own_tls_settings() {
     };
     let output = compare(&["--tls-ca", &ca]);
     assert_eq!(output.stdout, "3 nodes, 0 differences\n", "{output:#?}");
+    // A bundle from PowerShell, in which a former CA is commented out.
+    let (pem, bundle) = (fs::read_to_string(&ca).unwrap(), format!("{dir}/bundle.pem"));
+    let text = format!("\u{feff}#{}\n{pem}", pem.replace('\n', "\n#")).replace('\n', "\r\n");
+    fs::write(&bundle, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
+    assert_eq!(compare(&["--tls-ca", &bundle]).stdout, output.stdout);
     for (args, exit_code, message) in [
         (&["--a-tls-ca", &ca][..], 2, "need --tls-ca"),
         (&["--tls-ca", &key], 2, "no certificate"),

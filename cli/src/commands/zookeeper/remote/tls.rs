@@ -125,6 +125,5 @@ fn read_pem(file: &Path) -> Result<Vec<u8>, Failure> {
     File::open(file)
         .and_then(|opened| opened.take(MAX_PEM_BYTES).read_to_end(&mut bytes))
         .map_err(|error| unreadable_file_error(file, error))?;
-    // The callers explain a file without blocks, with the remedy for Java's stores.
-    Ok(TlsFile::from_bytes(file, bytes).pem_blocks().unwrap_or_default().concat().into_bytes())
+    Ok(TlsFile::from_bytes(file, bytes).text().into_bytes())
 }
