@@ -25,7 +25,7 @@ pub fn parse_lifetime(text: &str) -> Result<Duration, String> {
 
 /// Parses the timeout of a session.
 pub fn parse_session_timeout(text: &str) -> Result<Duration, String> {
-    parse_in_range(text, Duration::from_secs(1), Duration::from_secs(86_400), "from 1s to 1d")
+    parse_in_range(text, Duration::from_secs(1), DAY, "from 1s to 1d")
 }
 
 /// Parses the time to live of a key that a transaction creates. Returns it in milliseconds.
@@ -56,21 +56,32 @@ fn too_long_error(text: &str) -> String {
 
 fn parse(text: &str) -> Result<Duration, String> {
     let trimmed = text.trim();
-    if trimmed.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.')
-        && let Ok(seconds) = trimmed.parse()
-    {
+    let unit = trimmed.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
+    let number = trimmed.trim_suffix(unit);
+    // jiff takes no bare number, no fraction of a day, and at most nine decimals.
+    let unit_length = match unit {
+        "" => Some(Duration::from_secs(1)),
+        _ if number.contains('.') && !unit.contains(|c: char| c.is_ascii_digit()) => {
+            parse_span(&format!("1{unit}"))
+        }
+        _ => None,
+    };
+    if let (Some(unit_length), Ok(count)) = (unit_length, number.parse::<f64>()) {
+        let seconds = count * unit_length.as_secs_f64();
         return Duration::try_from_secs_f64(seconds).map_err(|_| too_long_error(text));
     }
-    let span = SpanParser::new().parse_span(trimmed);
-    let signed = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
-    let duration = signed.and_then(Duration::try_from).ok();
     // jiff takes a comma for a decimal point, so `1,500ms` would be 1.5 ms.
-    duration.filter(|_| !text.contains(',')).ok_or_else(|| {
+    parse_span(trimmed).filter(|_| !text.contains(',')).ok_or_else(|| {
         format!(
-            "'{text}' is not a duration, or is far too long; write it like 500ms, 10s, 5m, 2h, 7d \
-             or 1w, or in seconds without a unit"
+            "'{text}' is not a duration, or is far too long; write it like 500ms, 10s, 5m, 1h30m, \
+             7d or 1w, or in seconds without a unit"
         )
     })
+}
+
+fn parse_span(text: &str) -> Option<Duration> {
+    let span = SpanParser::new().parse_span(text).ok()?;
+    span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.try_into().ok()
 }
 
 #[cfg(test)]
@@ -85,7 +96,10 @@ mod tests {
             (" 10 s\r", 10_000),
             ("1.5", 1_500),
             (".5", 500),
+            (".5s", 500),
             ("1.5h", 5_400_000),
+            ("1.5d", 129_600_000),
+            ("0.30000000000000004s", 300),
             ("3000ms", 3_000),
             ("36500d", 3_153_600_000_000),
             ("2m", 120_000),
