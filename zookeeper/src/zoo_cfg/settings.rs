@@ -238,7 +238,11 @@ impl ZooConfig {
 pub fn parse_myid(file_name: &str, bytes: &[u8]) -> Result<u32, Diagnostic> {
     let text = decode_text(bytes);
     text.lines().next().and_then(|line| line.trim().parse().ok()).ok_or_else(|| {
-        let text = "the first line must be the number of this server; correct it";
+        let text = if text.contains('\0') {
+            "the file is not text, or has UTF-16 without a byte order mark; save it as UTF-8"
+        } else {
+            "the first line must be the number of this server; correct it"
+        };
         Location::file(file_name).at_line(1).diagnostic(text)
     })
 }
