@@ -130,8 +130,16 @@ impl TestProcess {
     }
 
     /// Waits for a line that `predicate` accepts.
-    pub(crate) fn wait_for_line(&self, mut predicate: impl FnMut(&str) -> bool) -> String {
-        let deadline = Instant::now() + TEST_TIMEOUT;
+    pub(crate) fn wait_for_line(&self, predicate: impl FnMut(&str) -> bool) -> String {
+        self.wait_for_line_within(TEST_TIMEOUT, predicate)
+    }
+
+    pub(crate) fn wait_for_line_within(
+        &self,
+        limit: Duration,
+        mut predicate: impl FnMut(&str) -> bool,
+    ) -> String {
+        let deadline = Instant::now() + limit;
         let mut seen = Vec::new();
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());
@@ -200,8 +208,13 @@ pub(crate) fn is_alive(pid: u32) -> bool {
 }
 
 /// Repeats `condition` until it returns true. Panics after a time limit.
-pub(crate) fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TEST_TIMEOUT;
+pub(crate) fn wait_until(description: &str, condition: impl FnMut() -> bool) {
+    wait_within(TEST_TIMEOUT, description, condition);
+}
+
+/// Like [`wait_until`], for work that needs many seconds of CPU time.
+pub(crate) fn wait_within(limit: Duration, description: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + limit;
     while !condition() {
         assert!(Instant::now() < deadline, "timed out waiting until {description}");
         thread::sleep(Duration::from_millis(10));

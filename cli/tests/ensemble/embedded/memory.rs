@@ -1,11 +1,12 @@
 //! The memory that sled adds to an embedded node.
 
 use super::support::{forgetful, handle, metrics_text, start};
-use crate::cli_support::{TestProcess, wait_until};
+use crate::cli_support::{TestProcess, wait_within};
 use crate::memory::{MAX_SLED_KIB, status_kib};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::process::Command;
+use std::time::Duration;
 use std::{env, io};
 use zabkeeper_machine::{EntryMeta, Machine};
 use zabkeeper_runtime_mio::Node;
@@ -13,6 +14,8 @@ use zabkeeper_runtime_mio::config::ServerOptions;
 
 const CONFIG_VARIABLE: &str = "ZABKEEPER_TEST_CHILD_CONFIG";
 const TEST_NAME: &str = "embedded::memory::sled_adds_little_memory_to_a_full_copy_of_a_machine";
+/// Each wait spans several checkpoints or loads of 75 MB, by code that is not optimised.
+const TIME_LIMIT: Duration = Duration::from_mins(10);
 
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 struct Documents(Vec<String>);
@@ -40,7 +43,7 @@ enum Change {
 fn run_child(config_file: &str, letter: char) {
     let node =
         Node::<Documents>::start(ServerOptions::load(config_file.as_ref()).unwrap()).unwrap();
-    wait_until("the node has the new state", || {
+    wait_within(TIME_LIMIT, "the node has the new state", || {
         let read = handle(&node).read(move |state| state.0.iter().any(|it| it.starts_with(letter)));
         read.wait().unwrap_or(false)
     });
@@ -68,7 +71,7 @@ fn sled_adds_little_memory_to_a_full_copy_of_a_machine() {
         let pad = |bytes| handle.propose(Change::Pad("x".repeat(bytes))).wait().unwrap();
         // These exceed two segments, so that the child cannot catch up from the journal.
         (0..20).for_each(|_| pad(900_000));
-        wait_until("no journal has the command", || {
+        wait_within(TIME_LIMIT, "no journal has the command", || {
             pad(0);
             let kept_bytes =
                 |node| ["journal-", "past-"].map(|it| ensemble[node].segment_bytes(it));
@@ -79,7 +82,7 @@ fn sled_adds_little_memory_to_a_full_copy_of_a_machine() {
         command.args(["--ignored", "--nocapture", "--exact", TEST_NAME]);
         command.env(CONFIG_VARIABLE, format!("{letter}{}", ensemble[2].config_file));
         let child = TestProcess::start(&mut command);
-        child.wait_for_line(|line| line == "caught up");
+        child.wait_for_line_within(TIME_LIMIT, |line| line == "caught up");
         status_kib(child.child.id(), "VmHWM")
     });
     println!("{tables_kib} KiB with tables, {sled_kib} KiB with sled");
