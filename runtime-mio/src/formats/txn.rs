@@ -42,6 +42,8 @@ fn parse_lines(text: &str) -> Result<Txn, String> {
     for (number, line) in (1..).zip(text.lines()) {
         // `lines` does not remove the carriage return of a last line that has no newline.
         let line = line.trim_suffix('\r');
+        // Each of several concatenated files may begin with a byte order mark.
+        let line = line.trim_start_matches('\u{feff}');
         if line.trim().is_empty() || line.trim_start().starts_with('#') {
             continue;
         }
@@ -226,6 +228,12 @@ mod tests {
     use std::assert_matches;
 
     #[test]
+    fn concatenated_files_from_windows_give_the_same_steps() {
+        let clean = parse_lines("then set a 1\nthen set b 2\n").unwrap();
+        assert_eq!(parse_lines("then set a 1\r\n\u{feff}then set b 2\r\n"), Ok(clean));
+    }
+
+    #[test]
     fn line_format_parses_one_step_per_line() {
         let text = "# a comment\n\nif a version 3\n  then set a 'two words'\nelse get a\n";
         let txn = parse(text).unwrap();
@@ -278,7 +286,10 @@ mod tests {
     fn a_new_key_can_have_any_time_to_live() {
         for (time, millis) in [("90", 90_000), ("7d", 604_800_000), ("500ms", 500), ("0", 0)] {
             let step = first_step(&format!("then add a b ttl {time}"));
-            assert_matches!(step, Step::Add { mode: CreateMode::TtlMillis(actual), .. } if actual == millis);
+            assert_matches!(
+                step,
+                Step::Add { mode: CreateMode::TtlMillis(actual), .. } if actual == millis
+            );
         }
     }
 
