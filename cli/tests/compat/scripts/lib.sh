@@ -14,6 +14,15 @@ fail() {
     failed=1
 }
 
+# eventually COMMAND...: repeats the command until it works, for up to a minute.
+eventually() {
+    deadline=$(($(date +%s) + 60))
+    until "$@" >out 2>err </dev/null; do
+        [ "$(date +%s)" -lt "$deadline" ] || { fail "never worked: $* ($(cat err))"; return; }
+        sleep 0.05
+    done
+}
+
 # ends CODE COMMAND...: runs the command, whose output is in the files `out` and `err`, and checks its exit code.
 ends() {
     wanted=$1

@@ -29,15 +29,6 @@ start() {
     read -r ready <"$1.ready" || fail "the node has not started: $ready $(cat "$1.log")"
 }
 
-# eventually COMMAND...: repeats the command until it works, for up to a minute.
-eventually() {
-    deadline=$(($(date +%s) + 60))
-    until "$@" >out 2>err </dev/null; do
-        [ "$(date +%s)" -lt "$deadline" ] || { fail "never worked: $* ($(cat err))"; return; }
-        sleep 0.05
-    done
-}
-
 # stop: stops the nodes and other programs that the script has started.
 stop() {
     # shellcheck disable=SC2086 # It is a list.

@@ -8,15 +8,6 @@
 . "$(dirname "$0")/../lib.sh"
 export ZABKEEPER_TIMEOUT=60s
 
-# eventually COMMAND...: repeats the command until it works, for up to a minute.
-eventually() {
-    deadline=$(($(date +%s) + 60))
-    until "$@" >out 2>err </dev/null; do
-        [ "$(date +%s)" -lt "$deadline" ] || { fail "never worked: $* ($(cat err))"; return; }
-        sleep 0.05
-    done
-}
-
 # fetch URL [TOKEN_FILE]: prints the body of a successful response.
 fetch() {
     python3 -c 'import sys, urllib.request as http
