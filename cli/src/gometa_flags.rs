@@ -254,7 +254,10 @@ mod tests {
     fn a_program_called_gometa_takes_gometas_flags() {
         for line in ["gometa -config=a.json", "/usr/bin/gometa --config a.json -client=false"] {
             let command = parse_command(line).unwrap();
-            assert_matches!(command, Command::Server(a) if a.config.as_deref() == Some(Path::new("a.json")));
+            assert_matches!(
+                command,
+                Command::Server(a) if a.config.as_deref() == Some(Path::new("a.json"))
+            );
         }
         let Ok(Command::Server(args)) = parse_command("gometa -watcher=true -config=a.json") else {
             panic!()
@@ -369,7 +372,10 @@ mod tests {
     fn long_options_accept_a_single_dash() {
         for line in ["zabkeeper server -config=a.json", "zabkeeper server -config a.json"] {
             let command = parse_command(line).unwrap();
-            assert_matches!(command, Command::Server(a) if a.config.as_deref() == Some(Path::new("a.json")));
+            assert_matches!(
+                command,
+                Command::Server(a) if a.config.as_deref() == Some(Path::new("a.json"))
+            );
         }
         let Ok(Command::List(args)) = parse_command("zabkeeper ls a -recursive -output json")
         else {

@@ -162,7 +162,10 @@ fn transaction_fails_if_its_result_cannot_be_stored() {
         txn_failure(19_999, CommandError::TooLarge)
     );
     assert_eq!(fixture.keys(), [""; 0]);
-    assert_matches!(fixture.apply_sequenced(attachment, 2, txn(steps(1_000))), Response::Txn(result) if result.steps.is_ok());
+    assert_matches!(
+        fixture.apply_sequenced(attachment, 2, txn(steps(1_000))),
+        Response::Txn(result) if result.steps.is_ok()
+    );
 }
 
 #[test]
@@ -221,7 +224,10 @@ fn a_session_has_a_limited_number_of_keys() {
         Command::Delete { path: path("7"), recursive: false },
     );
     assert_matches!(deleted, Response::Written(Ok(_)));
-    assert_matches!(fixture.apply_sequenced(attachment, 103, one_more()), Response::Txn(result) if result.steps.is_ok());
+    assert_matches!(
+        fixture.apply_sequenced(attachment, 103, one_more()),
+        Response::Txn(result) if result.steps.is_ok()
+    );
     assert_eq!(fixture.apply_session(SessionCommand::End(attachment)).unwrap().keys, max_keys);
     assert!(fixture.tree.is_empty(), "all ended with it");
 }

@@ -273,7 +273,10 @@ fn unknown_record_is_reported_as_unsupported() {
         bytes[end..end + newer.len()].copy_from_slice(&newer);
         let recovered = recover_state(disk).map(drop);
         let expected = end as u64;
-        assert_matches!(recovered, Err(OpenError::Unsupported { offset, .. }) if offset == expected);
+        assert_matches!(
+            recovered,
+            Err(OpenError::Unsupported { offset, .. }) if offset == expected
+        );
     }
 }
 

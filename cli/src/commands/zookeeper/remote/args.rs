@@ -30,7 +30,7 @@ const SASL_ENV_VAR: &str = "ZABKEEPER_ZOOKEEPER_SASL";
 
 const MAX_LOGIN_BYTES: usize = 4 << 10;
 const LINE_ENDS: &[char] = &['\r', '\n'];
-const BLANKS: &[char] = &['\r', '\n', ' ', '\t', '\x0c'];
+const ASCII_WHITESPACE: &[char] = &['\r', '\n', ' ', '\t', '\x0c'];
 
 /// The options for all servers that a command connects to.
 #[derive(Args, Debug)]
@@ -131,7 +131,7 @@ fn load_login(file: Option<&Path>, env_var: &str, side: usize) -> Result<Option<
             .and_then(|opened| opened.take(MAX_LOGIN_BYTES as u64 + 1).read_to_end(&mut bytes))
             .map_err(|error| unreadable_file_error(file, error))?;
         // An editor does not show blanks at the end. A password that has some needs the variable.
-        let login = parse_login(&bytes, BLANKS);
+        let login = parse_login(&bytes, ASCII_WHITESPACE);
         return login.map(Some).map_err(|error| unreadable_file_error(file, error));
     }
     for name in [&format!("{env_var}{}", ENV_VAR_SUFFIX[side]), env_var] {
