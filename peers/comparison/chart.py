@@ -91,7 +91,8 @@ class Chart:
 
     def header(self) -> Iterator[str]:
         yield text(MARGIN, 36, TITLE, "title")
-        place = "in modelled zones" if self.results.has_zones else "on loopback"
+        zones = f"with round trips of {self.results.round_trip_ms:g} ms"
+        place = zones if self.results.has_zones else "on loopback"
         if self.results.slow_disk:
             place += f" (slow {self.results.slow_disk} disk)"
         subtitle = (

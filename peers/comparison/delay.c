@@ -1,19 +1,19 @@
-// Carries IPv4 packets between three tun devices, and delays each by 1 ms. The arguments are the devices'
-// descriptors. The last byte of a packet's destination is the number of its device, counted from 1.
+// Carries IPv4 packets between three tun devices, and delays each. The arguments are the delay in nanoseconds, and
+// the devices' descriptors. The last byte of a packet's destination is the number of its device, counted from 1.
 #define _GNU_SOURCE
 #include <poll.h>
 #include <stdlib.h>
 #include <time.h>
 #include <unistd.h>
 
-enum { DEVICES = 3, SLOTS = 1024, DELAY_NANOS = 1000000, LAST_DESTINATION_BYTE = 19 };
+enum { DEVICES = 3, SLOTS = 1024, LAST_DESTINATION_BYTE = 19 };
 
 static struct packet {
     long due_nanos, size;
     unsigned device;
     unsigned char bytes[65536];
 } queue[SLOTS];
-static long head, tail;
+static long head, tail, delay_nanos;
 
 static long now_nanos(void) {
     struct timespec time;
@@ -27,15 +27,16 @@ static void receive(int fd) {
         packet->size = read(fd, packet->bytes, sizeof packet->bytes);
         if (packet->size <= LAST_DESTINATION_BYTE) return;
         packet->device = packet->bytes[LAST_DESTINATION_BYTE] - 1u;
-        packet->due_nanos = now_nanos() + DELAY_NANOS;
+        packet->due_nanos = now_nanos() + delay_nanos;
         if (packet->bytes[0] >> 4 == 4 && packet->device < DEVICES) tail++;
     }
 }
 
 int main(int count, char **arguments) {
-    if (count != DEVICES + 1) return 2;
+    if (count != DEVICES + 2) return 2;
+    delay_nanos = atol(arguments[1]);
     struct pollfd devices[DEVICES];
-    for (int i = 0; i < DEVICES; i++) devices[i] = (struct pollfd){.fd = atoi(arguments[i + 1]), .events = POLLIN};
+    for (int i = 0; i < DEVICES; i++) devices[i] = (struct pollfd){.fd = atoi(arguments[i + 2]), .events = POLLIN};
     for (;;) {
         long wait_nanos = queue[head % SLOTS].due_nanos - now_nanos();
         struct timespec timeout = {.tv_nsec = wait_nanos > 0 ? wait_nanos : 0};

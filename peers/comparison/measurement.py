@@ -226,7 +226,7 @@ class EnsembleMeasurement:
         generator = self.generator(system)
         slow_role = None if self.slow_node is None else self.plan.slow_disk
         # A single connection would otherwise go to the first node, whatever its role.
-        if load.uses_one_node or (slow_role and load.connections == 1):
+        if load.uses_one_node or load.connections == 1:
             follower = self.node_with_role("follower")
             generator = replace(generator, nodes=[generator.nodes[follower]])
         output = generator.measure(load, timing, self.ensemble.pids())

@@ -23,6 +23,7 @@ class Results:
     seconds: float
     value_bytes: int
     has_zones: bool = False
+    round_trip_ms: float = 2
     has_default_heap: bool = False
     # The role of the node with a slow disk.
     slow_disk: str | None = None

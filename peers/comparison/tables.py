@@ -51,7 +51,7 @@ def introduction(results: Results) -> str:
         f"Memory: {machine['memory_bytes'] / 2**30:.0f} GiB. "
         f"Disk: {machine['disk']}, with {machine['filesystem']}. {machine['kernel']}. "
         f"Versions: {', '.join(results.versions.values()) or 'none'}. "
-        f"{zones.DESCRIPTION if results.has_zones else ''}"
+        f"{zones.describe(results.round_trip_ms) if results.has_zones else ''}"
         f"{zones.SLOW_DISKS[results.slow_disk] if results.slow_disk else ''}"
         f"Each figure is {runs} of {results.seconds:g} s. "
         f"Values have {results.value_bytes} bytes. Unless a row says otherwise, "

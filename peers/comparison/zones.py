@@ -12,10 +12,9 @@ from ensemble import NODES, Ensemble, Host, Trouble, end_with_parent
 
 SUBNET = "10.77.0"
 CLIENT_ADDRESS = f"{SUBNET}.9"
-DESCRIPTION = (
-    "The nodes have round trips of 2 ms between them, "
-    "and each has a disk with 125 MB/s and flushes of 1 ms. "
-)
+DEFAULT_ROUND_TRIP_MS = 2.0
+# A node's default timeouts allow no more.
+MAX_ROUND_TRIP_MS = 500
 SLOW_DISKS = {
     "follower": "One follower's flushes take 100 ms, and loads with one connection run there. ",
     "leader": "The leader's flushes take 100 ms, and loads with one connection run at a follower. ",
@@ -25,7 +24,14 @@ TUNSETIFF = 0x4004_54CA
 IFF_TUN_NO_PI = 0x1001
 
 
-def enter(stack: ExitStack, directory: str) -> list[Host]:
+def describe(round_trip_ms: float) -> str:
+    return (
+        f"The nodes have round trips of {round_trip_ms:g} ms between them, "
+        "and each has a disk with 125 MB/s and flushes of 1 ms. "
+    )
+
+
+def enter(stack: ExitStack, directory: str, round_trip_ms: float) -> list[Host]:
     """Moves this process into a new network, where it reaches the zones without delay."""
     if ctypes.CDLL(None).unshare(CLONE_NEWNET) != 0:
         raise Trouble("--zones needs root, to create network namespaces")
@@ -42,7 +48,7 @@ def enter(stack: ExitStack, directory: str) -> list[Host]:
         prefix = add_zone(stack, address, devices[-1])
         hosts.append(Host(address, (*prefix, "env", f"LD_PRELOAD={disk}")))
     carrier = subprocess.Popen(
-        [delay, *map(str, devices)],
+        [delay, str(round(round_trip_ms * 500_000)), *map(str, devices)],
         pass_fds=devices,
         preexec_fn=end_with_parent,  # noqa: PLW1509 (no other thread runs yet)
     )

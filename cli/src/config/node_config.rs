@@ -42,6 +42,8 @@ pub(crate) struct NodeConfig {
     zoo_keeper_addr: Option<String>,
     zoo_keeper: ZooKeeperFields,
     #[serde(skip_serializing_if = "Option::is_none")]
+    early_commit: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     limits: Option<LimitFields>,
     /// Takes the place of the old transaction logs that ZooKeeper keeps.
     history: HistoryFields,
@@ -162,6 +164,7 @@ impl NodeConfig {
             admin_addr: own.admin_addr(),
             zoo_keeper_addr,
             zoo_keeper: ZooKeeperFields::new(server, tls.as_ref(), is_run, remarks)?,
+            early_commit: config.early_commit,
             limits: LimitFields::new(server)?,
             history: HistoryFields { hours: 24 },
         })

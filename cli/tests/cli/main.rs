@@ -12,6 +12,7 @@ mod client;
 mod console;
 mod dev;
 mod docs;
+mod early_commit;
 mod export;
 mod fair_lock;
 mod generate;

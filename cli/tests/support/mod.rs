@@ -17,6 +17,9 @@ pub(crate) use node::{TestNode, kill_leader_last, read_node_token};
 use std::time::{Duration, Instant};
 use zabkeeper_core::api::Path;
 
+/// The source of a library for [`TestNode::spawn_preloaded`], with which files slow down the disk.
+pub(crate) const SLOW_JOURNAL: &str = include_str!("slow_journal.c");
+
 /// Parses a valid key.
 pub(crate) fn key(text: &str) -> Path {
     Path::parse(text).expect("a well-formed key")

@@ -115,6 +115,11 @@ impl IoTracker {
         self.writes_in_flight.front().map(|(_, at)| *at)
     }
 
+    /// How long the oldest pending write has waited. Zero if all writes are durable.
+    pub(crate) fn oldest_write_age(&self, now: Instant) -> Micros {
+        self.oldest_write_started_at().map(|at| now.since(at)).unwrap_or_default()
+    }
+
     /// Handles the report that the process was suspended for the time `span`. This time does not
     /// count as a delay of the disk.
     pub(crate) fn on_process_suspended(&mut self, span: Micros) {

@@ -131,6 +131,11 @@ pub enum Note {
         /// The follower that claims the next epoch.
         to: NodeId,
     },
+    /// A leader begins to transfer its leadership, because only its own disk is too slow.
+    SlowLeaderDisk {
+        /// How long its oldest write has waited for the disk.
+        unflushed: Micros,
+    },
     /// No follower could take over in time. The leader keeps its leadership if it is a voter.
     TransferFailed {
         /// The requested successor; `None` if any follower was acceptable.

@@ -347,6 +347,16 @@ impl PendingRequests {
         }
     }
 
+    /// Handles a later read index that may be lower. It suffices for the reads that already have one.
+    pub(crate) fn lower_read_indexes(&mut self, index: Txid) {
+        for (_, request_id) in self.reads_by_index.split_off(&(index, RequestId::new(u64::MAX))) {
+            if let Some((read, _)) = self.reads.get_mut(&request_id) {
+                *read = ReadState::AwaitingApply(index);
+                self.reads_by_index.insert((index, request_id));
+            }
+        }
+    }
+
     /// Releases the reads that can be answered, because all entries up to `applied` are applied.
     pub(crate) fn release_ready_reads(&mut self, applied: Position, out: &mut Actions) {
         let next_by_index = |requests: &Self| {

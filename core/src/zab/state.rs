@@ -27,6 +27,8 @@ use alloc::vec::Vec;
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct NodeState {
     pub(crate) cfg: Config,
+    /// False if this node neither requests nor sends a leader's ACKs.
+    pub(crate) allows_early_commit: bool,
     pub(crate) identity: Identity,
     /// Random numbers, one for each start of this node (see [`BootTokens`]). They prove to other
     /// nodes that its disk is not an old copy.
@@ -71,6 +73,8 @@ pub(crate) struct NodeState {
     /// The last time that this node, as an established leader, stepped down to readmit a node that
     /// had promised a higher epoch. Such a node cannot follow a leader with a lower epoch.
     last_readmission_at: Option<Instant>,
+    /// Before this time, this node does not give up a leadership because its disk is slow.
+    pub(crate) no_slow_disk_transfer_before: Instant,
     pub(crate) snapshot: SnapshotState,
     pub(crate) checkpointer: Checkpointer,
     pub(crate) space_usage: SpaceState,
@@ -234,6 +238,7 @@ impl NodeState {
             required_txid: Txid::ZERO,
             epoch_floor: Epoch::ZERO,
             last_readmission_at: None,
+            no_slow_disk_transfer_before: Instant::default(),
             snapshot: SnapshotState {
                 pending_install: None,
                 suspended: None,
@@ -247,6 +252,7 @@ impl NodeState {
             unidentified_peers: BTreeMap::new(),
             boot_tokens,
             cfg,
+            allows_early_commit: true,
             identity,
         }
     }
@@ -314,6 +320,8 @@ impl NodeState {
             rebase.renumber_write(id);
         }
         self.checkpointer.rebase(rebase);
+        // The search has no slow disks, because it forgets the age of each write.
+        self.no_slow_disk_transfer_before = Instant::default();
         let instants = self.last_readmission_at.iter_mut().chain(&mut self.commit.flush_at);
         instants
             .chain(self.unidentified_peers.values_mut())
@@ -379,6 +387,7 @@ impl NodeState {
     pub(crate) fn on_process_suspended(&mut self, span: Micros) {
         self.io.on_process_suspended(span);
         self.checkpointer.on_process_suspended(span);
+        self.no_slow_disk_transfer_before = self.no_slow_disk_transfer_before.after(span);
     }
 
     /// The time at which the journal's disk counts as hung, unless it completes a write or read

@@ -96,6 +96,12 @@ pub(crate) fn format_message(msg: &Message) -> String {
         Message::LeaderTransfer { epoch, successor } => {
             format!("LEADER-TRANSFER {epoch} to {successor}")
         }
+        Message::ReadIndex { id: u64::MAX } => "READ-INDEX requests ACKs".to_owned(),
+        Message::ReadIndexAck { id: u64::MAX, .. } => "READ-INDEX-ACK grants ACKs".to_owned(),
+        Message::ReadIndex { id } if *id == u64::MAX - 1 => "READ-INDEX declines ACKs".to_owned(),
+        Message::ReadIndexAck { id, index } if *id == u64::MAX - 1 => {
+            format!("READ-INDEX-ACK lowers to {index}")
+        }
         Message::ReadIndex { id } => format!("READ-INDEX #{id}"),
         Message::ReadIndexAck { id, index } => format!("READ-INDEX-ACK #{id} {index}"),
     }

@@ -162,7 +162,7 @@ impl MessageGenerator {
             },
             2 => Message::NewLeader { epoch, end: last },
             3 => Message::UpToDate { epoch, commit: last.txid, full: false },
-            _ => match input.next_below(4) {
+            _ => match input.next_below(5) {
                 0 => Message::Commit { epoch, upto: last.txid },
                 1 => Message::Ping {
                     epoch,
@@ -170,7 +170,8 @@ impl MessageGenerator {
                     commit: last.txid,
                     full: false,
                 },
-                2 => Message::ReadIndexAck { id: input.next_number(), index: last.txid },
+                2 => Message::ReadIndexAck { id: read_index_id(input), index: last.txid },
+                3 => Message::Ack { epoch, upto: last.txid },
                 _ => Message::Propose { epoch, entries: self.random_entries(input, node, epoch) },
             },
         }
@@ -198,7 +199,7 @@ impl MessageGenerator {
             2 => Message::NewLeaderAck { epoch, end: last.txid, full: false },
             _ => match input.next_below(5) {
                 0 => self.random_forward(input),
-                1 => Message::ReadIndex { id: input.next_number() },
+                1 => Message::ReadIndex { id: read_index_id(input) },
                 2 => Message::Pong {
                     epoch,
                     nonce: input.next_number(),
@@ -471,7 +472,7 @@ impl MessageGenerator {
     }
 
     fn random_read_index(&self, input: &mut FuzzInput<'_>, node: &Node) -> Message {
-        let id = input.next_number();
+        let id = read_index_id(input);
         match input.next_bool() {
             true => Message::ReadIndex { id },
             false => Message::ReadIndexAck { id, index: self.random_txid(input, node) },
@@ -498,6 +499,16 @@ impl MessageGenerator {
             7 => (None, list_digest),
             _ => (node.ensemble().committed().cluster(), list_digest),
         }
+    }
+}
+
+/// Often returns one of the two highest ids, with which a follower requests or declines the leader's
+/// ACKs.
+fn read_index_id(input: &mut FuzzInput<'_>) -> u64 {
+    match input.next_byte() {
+        128..224 => u64::MAX,
+        224.. => u64::MAX - 1,
+        small => u64::from(small),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The names of the fields of a configuration file.
 
-pub(super) const ROOT_FIELDS: [&str; 17] = [
+pub(super) const ROOT_FIELDS: [&str; 18] = [
     "Host",
     "Peer",
     "Join",
@@ -15,6 +15,7 @@ pub(super) const ROOT_FIELDS: [&str; 17] = [
     "ZooKeeperAddr",
     "ZooKeeper",
     "Tls",
+    "EarlyCommit",
     "Timeouts",
     "Limits",
     "History",

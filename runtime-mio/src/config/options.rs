@@ -51,6 +51,7 @@ pub struct ServerOptions {
     pub(super) zookeeper: Option<ZooKeeperConfig>,
     tls: Option<TlsConfig>,
     storage_engine: Option<StorageEngine>,
+    pub(crate) allows_early_commit: bool,
     /// `None` if every host may connect to the native port.
     pub(crate) request_hosts: Option<Vec<HostPattern>>,
     pub(crate) anonymous_access: AnonymousAccess,
@@ -166,6 +167,7 @@ impl ServerOptions {
             .then_some(options.node.net.clients_memory);
         options.is_learner = overrides.is_learner;
         options.storage_engine = take_storage_engine(&mut root)?;
+        options.allows_early_commit = root.take_bool("EarlyCommit")?.unwrap_or(true);
         options.request_hosts = take_request_hosts(&mut root)?;
         options.anonymous_access = AnonymousAccess::read(&root)?;
         options.history = HistoryConfig::take(&mut root, path)?;
@@ -293,6 +295,14 @@ impl ServerOptions {
         Self { storage_engine: Some(engine), ..self }
     }
 
+    /// The setting `EarlyCommit`, which is on by default. With three voters, a follower then answers
+    /// a write after one round trip, before the leader knows that it is committed. With `false`,
+    /// no node does so while this one is connected.
+    #[must_use]
+    pub fn with_early_commit(self, is_allowed: bool) -> Self {
+        Self { allows_early_commit: is_allowed, ..self }
+    }
+
     /// The TLS configuration, if the node has one.
     pub const fn tls(&self) -> Option<&TlsConfig> {
         self.tls.as_ref()
@@ -327,6 +337,7 @@ impl From<ServerConfig> for ServerOptions {
             zookeeper: None,
             tls: None,
             storage_engine: None,
+            allows_early_commit: true,
             request_hosts: None,
             anonymous_access: AnonymousAccess::Open,
             history: None,

@@ -30,7 +30,7 @@ pub(super) fn take_tls(
 
 /// For types without these settings. A node that ignored them would be open to everybody.
 pub(super) fn refuse_security_fields(root: &mut ObjectFields<'_>) -> Result<(), ConfigError> {
-    let mut fields = ["Tls", "RequestHosts", "AnonymousAccess"].into_iter();
+    let mut fields = ["Tls", "RequestHosts", "AnonymousAccess", "EarlyCommit"].into_iter();
     let Some(field) = fields.find(|field| root.take(field).is_some()) else { return Ok(()) };
     let message = "this program would ignore it; it must read the file with ServerOptions::load";
     Err(root.contradiction(field, message))

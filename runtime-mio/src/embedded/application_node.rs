@@ -83,13 +83,12 @@ where
         let tls = TlsSetup { zookeeper_tls: None, max_waiting_clients };
         let config = JoinConfig { server: config, endpoints };
         let (thread, handle, _) = start::spawn_node(move || {
-            let (mut node, handle) =
-                start::prepare(config, sockets, tls, options.storage_engine(), |it| {
-                    let core = &it.config.core;
-                    let queue = Arc::new(CallQueue::new(core.limits.clone()));
-                    let frontend = EmbeddedFrontend::new(Arc::clone(&queue));
-                    Ok((frontend, ApplicationHandle::new(it.handle.clone(), queue)))
-                })?;
+            let (mut node, handle) = start::prepare(config, sockets, tls, &options, |it| {
+                let core = &it.config.core;
+                let queue = Arc::new(CallQueue::new(core.limits.clone()));
+                let frontend = EmbeddedFrontend::new(Arc::clone(&queue));
+                Ok((frontend, ApplicationHandle::new(it.handle.clone(), queue)))
+            })?;
             let exit = Arc::clone(&handle.exit);
             node.on_exit = Some(Box::new(move |reason| exit.send(reason)));
             Ok((node, handle))

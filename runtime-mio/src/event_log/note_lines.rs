@@ -181,6 +181,14 @@ fn describe_problem(note: &Note) -> Option<NoteLine> {
                  {limit_bytes}; give all nodes the same Limits.ValueBytes"
             ),
         ),
+        Note::SlowLeaderDisk { unflushed } => NoteLine::warn(
+            Counter::NoteOther,
+            format!(
+                "handing over the leadership: a write has waited {} ms for this node's disk, while \
+                 the other nodes keep up; check this disk",
+                unflushed.get() / 1000
+            ),
+        ),
         Note::TransferFailed { to } => NoteLine::warn(
             Counter::NoteTransferFailed,
             match to {

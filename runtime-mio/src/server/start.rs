@@ -44,7 +44,7 @@ pub(super) fn prepare(
     let max_waiting_clients = has_tls.then(|| resources::fit_handshakes_to_host(&mut config));
     let tls = TlsSetup { zookeeper_tls, max_waiting_clients };
     let config = JoinConfig { server: config, endpoints };
-    start::prepare(config, sockets, tls, options.storage_engine(), |setup| {
+    start::prepare(config, sockets, tls, options, |setup| {
         build_frontend(setup, memory, codec_config)
     })
 }

@@ -42,6 +42,7 @@ impl World {
         }
         self.check_unique_leader(id, transition.led_epoch)?;
         self.extend_committed(id, transition.committed_after)?;
+        self.check_read_indexes()?;
         self.check_upcalls(id, transition.applied_before, &transition.output.upcalls)?;
         transition
             .output

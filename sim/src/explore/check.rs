@@ -4,6 +4,7 @@
 
 use super::world::{CommittedEntry, History, Machine, World, WriteOutcome};
 use crate::check::quorum::{has_history, is_quorum, required_memberships};
+use crate::check::read_rounds::check_read_index_covers;
 use crate::violation::{CheckResult, Violation, ensure};
 use zabkeeper_core::types::{Epoch, NodeId, RequestId, Txid};
 use zabkeeper_core::zab::{
@@ -211,6 +212,12 @@ impl World {
         }
         self.check_commit_quorum(id, end.txid)?;
         self.check_committed_never_lost()
+    }
+
+    pub(super) fn check_read_indexes(&self) -> CheckResult {
+        let committed = self.history.last_committed().txid;
+        let mut nodes = self.machines.iter().filter_map(|machine| machine.node.as_ref());
+        nodes.try_for_each(|node| check_read_index_covers(node, committed))
     }
 
     fn record_commit(&mut self, id: NodeId, entry: CommittedEntry) -> CheckResult {

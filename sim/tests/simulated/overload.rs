@@ -227,3 +227,16 @@ fn a_follower_keeps_up_during_a_slow_checkpoint() {
     let [millis, with_bug] = [None, Some(Mutant::PaceEveryFollower)].map(longest_millis);
     assert!(millis <= 2_500 && with_bug > 2_500, "{millis}, {with_bug}");
 }
+
+#[test]
+#[ignore = "tmp"]
+fn tmp_table() {
+    let n: u64 = std::env::var("N").unwrap().parse().unwrap();
+    for (name, scenario) in [("journals", SLOW_JOURNALS), ("stores", SLOW_STORES)] {
+        for seed in 1..=n {
+            let r = [None, Some(Mutant::FixedBulkWindow)]
+                .map(|m| scenario.run(seed, m).map(|w| longest_write_millis(&w, false)));
+            println!("{name} {seed} {r:?}");
+        }
+    }
+}

@@ -94,6 +94,8 @@ pub struct ZooConfig {
     pub request_port: Option<u16>,
     /// `zabkeeper.reloadServers`.
     pub reloads_servers: bool,
+    /// `zabkeeper.earlyCommit`.
+    pub early_commit: Option<bool>,
     /// Errors for the keys that have no equivalent.
     pub unsupported: Vec<Diagnostic>,
     /// Errors for the keys whose equivalent is TLS between the nodes.
@@ -202,6 +204,7 @@ impl ZooConfig {
             request_port: take_number(&mut main, "zabkeeper.requestPort", REQUEST_PORTS)?
                 .map(|port| port as u16),
             reloads_servers: main.take_if_true("zabkeeper.reloadServers")?.is_some(),
+            early_commit: main.take_switch("zabkeeper.earlyCommit")?.map(|(is_on, _)| is_on),
             unsupported,
             quorum_security,
             lost_restrictions,
@@ -210,8 +213,10 @@ impl ZooConfig {
         };
         // A mistyped `zabkeeper.settings` could leave TLS off.
         config.lost_restrictions.extend(main.take_with_prefix("zabkeeper.").iter().map(|it| {
-            let text =
-                format!("{}: write zabkeeper.settings, .requestPort or .reloadServers", it.key);
+            let text = format!(
+                "{}: write zabkeeper.settings, .requestPort, .reloadServers or .earlyCommit",
+                it.key
+            );
             it.location.diagnostic(text)
         }));
         drop_keys(&mut main, &refused_keys);

@@ -99,6 +99,9 @@ Example:
         change: ChangeArgs,
     },
     /// Show whether a change is complete
+    ///
+    /// A new voter can wait for as long as the disks are saturated. Pause the clients that write
+    /// in bulk to complete the change.
     #[command(after_help = "Example:\n  zabkeeper member change-status 8151623")]
     ChangeStatus {
         /// The number of the change, as printed when it began [default: the running change]

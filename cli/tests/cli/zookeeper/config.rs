@@ -291,3 +291,14 @@ fn error_names_the_file_and_the_line() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn early_commits_can_be_turned_off() {
+    let dir = |line: &str| ConfigDir::new(format!("{ENSEMBLE}{line}"));
+    let setting = |line| dir(line).convert(&["--id", "1"]).0["EarlyCommit"].clone();
+    assert_eq!(setting(""), Value::Null);
+    assert_eq!(setting("zabkeeper.earlyCommit=false"), json!(false));
+    assert_eq!(setting("zabkeeper.earlyCommit=True"), json!(true));
+    let error = dir("zabkeeper.earlyCommit=0").error(&["--id", "1"]);
+    assert!(error.contains("it must be true or false"), "{error}");
+}

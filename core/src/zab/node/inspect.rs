@@ -348,6 +348,13 @@ impl Node {
         }
     }
 
+    /// The entry that a linearizable read would wait for. `None` unless this node leads.
+    #[doc(hidden)]
+    pub fn read_index(&self) -> Option<Txid> {
+        let Role::Leading(leading) = &self.role else { return None };
+        Some(leading.next_read_index(&self.state))
+    }
+
     /// True while this leader transfers its leadership to another node.
     pub fn is_transferring(&self) -> bool {
         matches!(&self.role, Role::Leading(leading) if leading.is_transferring())

@@ -87,6 +87,11 @@ impl Node {
         self.trim_memory_log(now, out);
     }
 
+    /// See [`Replica::disable_early_commit`](crate::Replica::disable_early_commit).
+    pub const fn disable_early_commit(&mut self) {
+        self.state.allows_early_commit = false;
+    }
+
     /// Stops the node for a reason that its application has found.
     pub(crate) fn halt(&mut self, now: Now, reason: HaltReason, out: &mut Actions) {
         if !self.is_halted() {

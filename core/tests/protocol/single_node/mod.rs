@@ -18,6 +18,7 @@ use zabkeeper_core::zab::{
 mod broadcast;
 mod catch_up;
 mod disks;
+mod early_commit;
 mod follower_sync;
 mod following;
 mod halting;
@@ -29,6 +30,7 @@ mod stale_disks;
 mod status;
 mod timestamps;
 mod transfer;
+mod uneven_disks;
 mod votes;
 
 /// The cluster id of the ensemble in these tests.

@@ -101,7 +101,7 @@ fn follower_resends_read_index_to_new_leader() {
     harness.handle_event(Event::Closed(CONN1));
     harness.take_actions();
     follow(&mut harness, 1, 4, CONN2);
-    let sent_read_index = harness.has_sent(|msg| matches!(msg, Message::ReadIndex { .. }));
+    let sent_read_index = harness.has_sent(|msg| matches!(msg, Message::ReadIndex { id: 2 }));
     assert!(
         sent_read_index || harness.upcalls.contains(&Upcall::Readable(request_id)),
         "it waits for {lost_txid}"

@@ -63,6 +63,10 @@ impl World {
                     Violation::new("recovery", format!("{node} cannot start: {error}"))
                 })?;
             replica.share_step_limits();
+            // Such a node stands for an earlier release, so that runs mix both kinds of nodes.
+            if versions.is_some_and(|versions| versions.newest() == Version::FIRST) {
+                replica.disable_early_commit();
+            }
             (Process::new(replica, connections), out)
         };
         let status = process.status.clone();

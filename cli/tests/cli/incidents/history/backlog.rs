@@ -5,7 +5,7 @@ use crate::cli_support::{wait_until, wrap_command};
 use crate::incidents::fixtures::ensemble;
 use crate::security::expect_success;
 use crate::support::flood::{BUSY_JOURNAL, flood_until};
-use crate::support::{Port, TestEnsemble, TestNode};
+use crate::support::{Port, SLOW_JOURNAL, TestEnsemble, TestNode};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::{Value, json};
 use std::fs;
@@ -24,7 +24,7 @@ fn preloaded_node(settings: Value, source: &str) -> TestEnsemble {
 fn node_with_hung_history(history_bytes: u64) -> TestEnsemble {
     // Followers need no old segments, so all of them are kept for the history.
     let settings = json!({"History": {"Bytes": history_bytes}, "Limits": {"JournalBytes": 0}});
-    let ensemble = preloaded_node(settings, include_str!("slow_journal.c"));
+    let ensemble = preloaded_node(settings, SLOW_JOURNAL);
     record(&ensemble[0], "app", "first");
     ensemble[0].write("history-held", "");
     ensemble
@@ -114,7 +114,7 @@ fn hung_history_that_fills_a_small_disk_makes_the_node_refuse_no_write() {
     let settings = json!({"History": {}, "Limits": {"FreeBytes": 64 * MIB}});
     let mut ensemble = TestEnsemble::builder().nodes(1).port(Port::Admin).config(settings).build();
     let node = &mut ensemble[0];
-    let server = node.preloaded_command(include_str!("slow_journal.c"));
+    let server = node.preloaded_command(SLOW_JOURNAL);
     let script = "mkdir data; mount -t tmpfs -o size=1200m,mode=700 tmpfs data; exec \"$@\"";
     let mut server = wrap_command(&["unshare", "--mount", "sh", "-ec", script, "sh"], &server);
     server.current_dir(node.path(""));

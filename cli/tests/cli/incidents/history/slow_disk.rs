@@ -3,7 +3,7 @@
 use super::support::{files, history_dir, record, value_at, wait_until_recorded};
 use crate::cli_support::{TestProcess, wait_until};
 use crate::incidents::fixtures::ensemble;
-use crate::support::{TestEnsemble, key};
+use crate::support::{SLOW_JOURNAL, TestEnsemble, key};
 use serde_json::json;
 use std::fs;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use zabkeeper_client::Operations;
 fn ensemble_with_slow_journal(node_count: usize, disk_millis: u64) -> TestEnsemble {
     let mut ensemble =
         ensemble(node_count, json!({"History": {}, "Timeouts": {"DiskMs": disk_millis}}));
-    ensemble[0].spawn_preloaded(include_str!("slow_journal.c"));
+    ensemble[0].spawn_preloaded(SLOW_JOURNAL);
     ensemble.wait_until_serving();
     wait_until_recorded(&ensemble[0]);
     ensemble

@@ -4,6 +4,7 @@
 mod base;
 mod discovery;
 mod forward_queue;
+mod latency;
 mod leader;
 mod log_reader;
 mod progress;

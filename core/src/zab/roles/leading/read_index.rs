@@ -43,6 +43,13 @@ impl ReadIndexQueue {
         self.pending.push_back(PendingRead { origin, index, round });
     }
 
+    /// Handles a later read index that may be lower. It suffices for all waiting reads.
+    pub(crate) fn lower_indexes(&mut self, index: Txid) {
+        for read in &mut self.pending {
+            read.index = read.index.min(index);
+        }
+    }
+
     /// True if a new heartbeat round should begin at once, because no round so far can confirm the
     /// waiting reads.
     pub(crate) fn needs_round(&self) -> bool {

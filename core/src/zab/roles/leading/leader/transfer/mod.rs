@@ -4,6 +4,7 @@
 //!
 //! Promises and histories are checked as usual, so a bad choice of the successor is harmless.
 
+mod slow_disk;
 pub(super) mod state;
 
 use super::{FollowerConn, Leading};
