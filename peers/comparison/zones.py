@@ -13,7 +13,7 @@ from ensemble import NODES, Ensemble, Host, Trouble, end_with_parent
 SUBNET = "10.77.0"
 CLIENT_ADDRESS = f"{SUBNET}.9"
 DEFAULT_ROUND_TRIP_MS = 2.0
-# A node's default timeouts allow no more.
+# With much more, the nodes' default timeouts would expire.
 MAX_ROUND_TRIP_MS = 500
 SLOW_DISKS = {
     "follower": "One follower's flushes take 100 ms, and loads with one connection run there. ",

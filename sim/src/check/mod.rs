@@ -165,9 +165,11 @@ impl InvariantChecker {
             commit_quorum::check_commit_has_quorum(hosts, &self.log, before)?;
             commit_quorum::check_committed_never_lost(hosts, &self.log)?;
         }
-        let members = hosts.iter().filter(|host| !host.is_twin && !host.has_foreign_disk);
-        for process in members.filter_map(|host| host.process.as_ref()) {
-            read_rounds::check_read_index_covers(process.node(), self.log.last_committed().txid)?;
+        if let Some((epoch, leader)) = self.epochs.newest_leader()
+            && let Host { process: Some(process), is_twin: false, .. } = &hosts[host_index(leader)]
+        {
+            let committed = self.log.last_committed().txid;
+            read_rounds::check_read_index_covers(process.node(), epoch, committed)?;
         }
         members::check_feature_level_committed(host)?;
         members::check_completed_change_is_durable(hosts, status)?;

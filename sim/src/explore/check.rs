@@ -215,9 +215,10 @@ impl World {
     }
 
     pub(super) fn check_read_indexes(&self) -> CheckResult {
+        let Some(epoch) = self.history.established_epochs.keys().max() else { return Ok(()) };
         let committed = self.history.last_committed().txid;
         let mut nodes = self.machines.iter().filter_map(|machine| machine.node.as_ref());
-        nodes.try_for_each(|node| check_read_index_covers(node, committed))
+        nodes.try_for_each(|node| check_read_index_covers(node, *epoch, committed))
     }
 
     fn record_commit(&mut self, id: NodeId, entry: CommittedEntry) -> CheckResult {

@@ -1,5 +1,6 @@
 //! Bulk writes saturate the disks, beside clients that write a few bytes at a time.
 
+use std::env;
 use zabkeeper_core::api::RequestResult;
 use zabkeeper_core::mutants::{self, Mutant};
 use zabkeeper_core::service::Limits;
@@ -118,6 +119,22 @@ impl Scenario {
         ops
     }
 
+    /// A checkpoint admits one interval of new entries while it stores up to two.
+    fn lowest_rate(self) -> u64 {
+        if self.store_rate == 0 { self.journal_rate } else { self.store_rate / 2 }
+    }
+
+    /// The time in which the bulk writes in progress complete at the lowest rate, if the windows of
+    /// `service/bulk_window.rs` have adapted to `adapted_rate`.
+    fn queue_millis(self, adapted_rate: u64) -> u64 {
+        // The highest target: the base delay of slow flushes, and the largest margin.
+        const TARGET_MILLIS: u64 = 400 + 800;
+        let min_window_bytes = Limits::default().max_disk_backlog_bytes as u64 / 16 / 16;
+        // A node exceeds its window by one value, and another one can share the small write's flush.
+        let excess_bytes = u64::from(self.nodes) * (min_window_bytes + 2 * VALUE_BYTES);
+        (adapted_rate * TARGET_MILLIS + excess_bytes * 1_000) / self.lowest_rate()
+    }
+
     /// Runs until the quiet period. An error is the violation of an invariant.
     fn run(self, seed: u64, mutant: Option<Mutant>) -> Result<World, String> {
         let options = self.options();
@@ -141,9 +158,9 @@ fn run_until(world: &mut World, micros: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// The duration of the slowest small write, or of the slowest large one. A write without a result
-/// counts until the end of the run.
-fn longest_write_millis(world: &World, is_large: bool) -> u64 {
+/// The sorted durations of the small writes, or of the large ones. A write without a result counts
+/// until the end of the run.
+fn write_millis(world: &World, is_large: bool) -> Vec<u64> {
     let calls = world.history.calls.iter();
     let writes =
         calls.filter(|call| call.op.kind == OpKind::Set && (call.op.value_bytes > 0) == is_large);
@@ -152,24 +169,37 @@ fn longest_write_millis(world: &World, is_large: bool) -> u64 {
         None => world.now - call.op.at,
         outcome => panic!("{outcome:?}"),
     });
-    durations.max().unwrap() / 1_000
+    let mut millis: Vec<u64> = durations.map(|micros| micros / 1_000).collect();
+    millis.sort_unstable();
+    millis
+}
+
+fn longest_write_millis(world: &World, is_large: bool) -> u64 {
+    write_millis(world, is_large).pop().unwrap()
 }
 
 #[test]
 #[ignore = "needs time"]
 fn a_small_write_does_not_wait_long_behind_bulk_writes() {
-    for (scenario, seed, max_millis) in
-        [(SLOW_JOURNALS, 1, 2_500), (SLOW_JOURNALS, 2, 2_500), (SLOW_STORES, 3, 6_000)]
-    {
-        let world = scenario.run(seed, None).unwrap();
-        // The simulated clients abandon and move their sessions on purpose.
-        let is_drop = |name: &&String| name.contains("dropped") && !name.contains("SessionLost");
-        assert_eq!(world.event_counts.keys().find(is_drop), None);
-        let millis = longest_write_millis(&world, false);
-        assert!(millis <= max_millis, "seed {seed}: {millis}");
-        let world = scenario.run(seed, Some(Mutant::FixedBulkWindow)).unwrap();
-        let millis = longest_write_millis(&world, false);
-        assert!(millis > max_millis, "seed {seed} misses the planted bug: {millis}");
+    let seeds = env::var("SEEDS").map_or(3, |seeds| seeds.parse().unwrap());
+    for scenario in [SLOW_JOURNALS, SLOW_STORES] {
+        // The windows may have adapted to the journal just before a checkpoint slows the writes.
+        let max_millis = scenario.queue_millis(scenario.journal_rate);
+        let max_median_millis = scenario.queue_millis(scenario.lowest_rate());
+        for seed in 1..=seeds {
+            let world = scenario.run(seed, None).unwrap();
+            // The simulated clients abandon and move their sessions on purpose.
+            let is_drop =
+                |name: &&String| name.contains("dropped") && !name.contains("SessionLost");
+            assert_eq!(world.event_counts.keys().find(is_drop), None);
+            let millis = write_millis(&world, false);
+            let (median, longest) = (millis[millis.len() / 2], millis[millis.len() - 1]);
+            assert!(median <= max_median_millis, "seed {seed}: {median}");
+            assert!(longest <= max_millis, "seed {seed}: {longest}");
+            let world = scenario.run(seed, Some(Mutant::FixedBulkWindow)).unwrap();
+            let millis = longest_write_millis(&world, false);
+            assert!(millis > max_millis, "seed {seed} misses the planted bug: {millis}");
+        }
     }
 }
 
@@ -226,17 +256,4 @@ fn a_follower_keeps_up_during_a_slow_checkpoint() {
     };
     let [millis, with_bug] = [None, Some(Mutant::PaceEveryFollower)].map(longest_millis);
     assert!(millis <= 2_500 && with_bug > 2_500, "{millis}, {with_bug}");
-}
-
-#[test]
-#[ignore = "tmp"]
-fn tmp_table() {
-    let n: u64 = std::env::var("N").unwrap().parse().unwrap();
-    for (name, scenario) in [("journals", SLOW_JOURNALS), ("stores", SLOW_STORES)] {
-        for seed in 1..=n {
-            let r = [None, Some(Mutant::FixedBulkWindow)]
-                .map(|m| scenario.run(seed, m).map(|w| longest_write_millis(&w, false)));
-            println!("{name} {seed} {r:?}");
-        }
-    }
 }

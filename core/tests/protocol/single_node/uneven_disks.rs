@@ -24,6 +24,7 @@ const VERY_SLOW: u64 = 6 * SECOND;
 /// A leader whose disk and followers answer after given delays.
 struct Leader {
     harness: NodeHarness,
+    conns: [ConnId; 2],
     write_interval: u64,
     own_flush: u64,
     /// The future events, by their time in milliseconds.
@@ -46,6 +47,7 @@ impl Leader {
         let (acks, attempts, successors) = Default::default();
         Self {
             harness,
+            conns: [CONN1, CONN2],
             write_interval: 20,
             own_flush: 1,
             events: BTreeMap::new(),
@@ -80,7 +82,7 @@ impl Leader {
 
     fn perform(&mut self, action: Action, now: u64, followers: [Follower; 2]) {
         let mut schedule = |delay, event| self.events.entry(now + delay).or_default().push(event);
-        let followers = [CONN1, CONN2].into_iter().zip(followers);
+        let followers = self.conns.into_iter().zip(followers);
         match action {
             Action::Persist { id, .. } => schedule(self.own_flush, Event::Persisted(id)),
             Action::Send { to, msg: Message::Ping { epoch, nonce, .. } } => {
@@ -194,4 +196,27 @@ fn disks_that_take_turns_at_being_slow_cause_no_transfer() {
     assert_eq!(leader.attempts, []);
     leader.run(200 * SECOND, VERY_SLOW, [FAST; 2]);
     assert_eq!(leader.attempts.len(), 1, "the turns have ended");
+}
+
+#[test]
+fn a_disk_that_lags_while_another_node_catches_up_causes_no_transfer() {
+    for (lag_seconds, attempt_count) in [(0, 1), (3, 0)] {
+        let mut leader = Leader::new();
+        leader.write_interval = 100;
+        leader.run(lag_seconds * SECOND, VERY_SLOW, [FAST; 2]);
+        let (old_conn, conn) = (leader.conns[1], ConnId::new(3));
+        leader.conns[1] = conn;
+        let (last, harness) = (leader.harness.node.log().last(), &mut leader.harness);
+        harness.handle_event(Event::Closed(old_conn));
+        harness.handle_event(Event::Accepted(conn));
+        let info = FollowerInfo { accepted: e(2), ..follower_info(1) };
+        harness.receive(conn, Message::FollowerInfo(info));
+        harness.receive(conn, Message::EpochAck(EpochAck { current: e(2), ..epoch_ack(last) }));
+        let msg = Message::NewLeaderAck { epoch: e(2), end: last.txid, full: false };
+        leader.events.entry(leader.now + 200).or_default().push(Event::Received { conn, msg });
+        leader.run(200, VERY_SLOW, [FAST, follower(201, 1)]);
+        leader.run(20 * SECOND, VERY_SLOW, [FAST; 2]);
+        assert_eq!(leader.harness.node.status().followers.len(), 2);
+        assert_eq!(leader.attempts.len(), attempt_count);
+    }
 }
