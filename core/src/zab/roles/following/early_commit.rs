@@ -5,7 +5,7 @@
 //! The leader cannot know when this node commits such an entry, so all linearizable reads wait for
 //! it. If this node's disk stalls, it therefore declines the leader's ACKs, which releases the reads.
 
-use super::leader_conn::{FollowerPhase, LeaderConn};
+use super::leader_conn::{FollowerPhase, LeaderAcks, LeaderConn};
 use crate::types::{Epoch, Micros, Txid};
 use crate::zab::context::Context;
 use crate::zab::error::PeerFault;
@@ -13,17 +13,6 @@ use crate::zab::message::{DECLINE_LEADER_ACKS, Message, REQUEST_LEADER_ACKS};
 
 /// Renewals of sessions are linearizable reads, so this is far below the shortest session timeout.
 const STALLED_WRITE_THRESHOLD: Micros = Micros::millis(100);
-
-/// Whether this node commits on the leader's ACKs.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) enum LeaderAcks {
-    Declined,
-    /// The leader has not answered the request yet. An ACK that arrives first belongs to an earlier
-    /// request, which this node has declined since.
-    Requested,
-    /// The value is the last entry that the leader has acknowledged.
-    Accepted(Txid),
-}
 
 impl LeaderConn {
     /// `None` unless this node serves clients.
