@@ -7,10 +7,23 @@
 use super::{FollowerConn, Leading, MessageResult};
 use crate::types::{ConnId, Micros, Txid};
 use crate::zab::context::{Context, Transition};
-use crate::zab::message::{DECLINE_LEADER_ACKS, Message};
+use crate::zab::message::{DECLINE_LEADER_ACKS, Message, REQUEST_LEADER_ACKS};
 use alloc::vec::Vec;
 
 impl Leading {
+    /// Handles a follower's request for this leader's ACKs. The answer confirms no read, so it needs
+    /// no heartbeat round, and precedes the first ACK.
+    pub(super) fn on_acks_requested(
+        &mut self,
+        cx: &mut Context<'_>,
+        conn: ConnId,
+    ) -> MessageResult {
+        self.follower_mut(conn)?.accepts_acks = true;
+        let index = self.next_read_index(cx.state);
+        cx.send(conn, Message::ReadIndexAck { id: REQUEST_LEADER_ACKS, index });
+        Ok(Transition::Stay)
+    }
+
     /// Handles a follower's promise to commit nothing more on this leader's ACKs. Its own ACKs have
     /// arrived before, so reads need not wait for the entries beyond these.
     pub(super) fn on_acks_declined(&mut self, cx: &mut Context<'_>, conn: ConnId) -> MessageResult {
