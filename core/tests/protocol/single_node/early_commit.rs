@@ -1,6 +1,7 @@
 //! The leader's ACKs: who gets them, what a follower commits, and what reads wait for.
 
 use super::*;
+use zabkeeper_core::zab::AdminRequest;
 
 pub(super) const REQUEST: u64 = u64::MAX;
 const DECLINE: u64 = u64::MAX - 1;
@@ -84,6 +85,18 @@ fn nobody_gets_an_ack_while_a_connected_follower_has_not_requested_one() {
     harness.handle_event(Event::Closed(CONN2));
     propose(&mut harness);
     assert_eq!(take_sent(&mut harness).last(), Some(&(vec![CONN1], ack(2))));
+}
+
+#[test]
+fn nobody_gets_an_ack_while_a_membership_is_pending() {
+    let mut harness = acknowledging_leader();
+    harness.handle_event(Event::Administer(AdminRequest::RaiseLevel(SUPPORTED_VERSIONS.newest())));
+    assert!(harness.node.ensemble().pending().is_some());
+    propose(&mut harness);
+    assert_eq!(take_sent(&mut harness), []);
+    harness.receive(CONN1, ack(1));
+    let both = || vec![CONN1, CONN2];
+    assert_eq!(take_sent(&mut harness), [(both(), commit(1)), (both(), ack(2))]);
 }
 
 #[test]
