@@ -4,11 +4,15 @@ use crate::cli_support::{wait_until, wrap_command};
 use crate::support::{Port, TestEnsemble, TestNode, key};
 use serde_json::json;
 use std::fs;
+use std::time::Duration;
 use zabkeeper_client::{Client, Operations};
 
 const KEY_COUNT: usize = 16_000;
 const VALUE_BYTES: usize = 4000;
 const WRITER_COUNT: usize = 16;
+
+/// Without optimisation, sled needs minutes for a full copy on a busy machine.
+const SLED_COPY_LIMIT: Duration = Duration::from_mins(10);
 
 /// What sled may add to the peak of a full copy.
 pub(crate) const MAX_SLED_KIB: u64 = 64 << 10;
@@ -105,12 +109,12 @@ fn sled_adds_little_memory_to_a_full_copy_of_the_tree() {
     rewrite(&ensemble, 9);
     let [tables_kib, sled_kib] = [0, 1].map(|round| {
         let follower = followers[usize::from(round)];
-        ensemble.wait_until_converged();
+        ensemble.converge_within(SLED_COPY_LIMIT);
         ensemble.kill(follower);
         let logged = ensemble[follower].log().len();
         rewrite(&ensemble, round);
         ensemble.restart(follower);
-        ensemble.wait_until_converged();
+        ensemble.converge_within(SLED_COPY_LIMIT);
         assert!(ensemble[follower].log()[logged..].contains("snapshot"));
         status_kib(ensemble[follower].process().child.id(), "VmHWM")
     });

@@ -3,7 +3,8 @@
 use super::addresses::{Addresses, Port};
 use super::node::TestNode;
 use crate::cli_support::{
-    BUILT, RunOutput, run_with_input, to_run_output, wait_until, zabkeeper_command,
+    BUILT, RunOutput, TEST_TIMEOUT, run_with_input, to_run_output, wait_until, wait_within,
+    zabkeeper_command,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -305,11 +306,16 @@ impl TestEnsemble {
 
     /// Waits until the running members have the same state.
     pub(crate) fn wait_until_converged(&self) {
+        self.converge_within(TEST_TIMEOUT);
+    }
+
+    /// Like [`Self::wait_until_converged`], for a copy that needs many seconds of CPU time.
+    pub(crate) fn converge_within(&self, limit: Duration) {
         // A node applies entries before its own disk has them, and many tests kill it next.
         let state = |status: Status| {
             (status.durable >= status.applied).then_some((status.applied, status.digest))
         };
-        wait_until("all nodes hold the same state, and have flushed it", || {
+        wait_within(limit, "all nodes hold the same state, and have flushed it", || {
             let mut states = self.running_members().map(|node| state(self[node].status()));
             let first = states.next().expect("a node runs");
             first.is_some() && states.all(|other| other == first)
