@@ -188,9 +188,10 @@ fn a_small_write_does_not_wait_long_behind_bulk_writes() {
         let max_median_millis = scenario.queue_millis(scenario.lowest_rate());
         for seed in 1..=seeds {
             let world = scenario.run(seed, None).unwrap();
-            // The simulated clients abandon and move their sessions on purpose.
-            let is_drop =
-                |name: &&String| name.contains("dropped") && !name.contains("SessionLost");
+            // The simulated clients abandon and move their sessions on purpose, and pause until they
+            // count as idle. A connection with a waiting request never does.
+            let is_intended = |name: &str| name.contains("SessionLost") || name.contains("Idle");
+            let is_drop = |name: &&String| name.contains("dropped") && !is_intended(name);
             assert_eq!(world.event_counts.keys().find(is_drop), None);
             let millis = write_millis(&world, false);
             let (median, longest) = (millis[millis.len() / 2], millis[millis.len() - 1]);

@@ -19,7 +19,7 @@ use zabkeeper_sim::violation::Violation;
 ///
 /// Examples:
 ///
-///   explore --crashes 0                               tries all orders of two writes and one loss
+///   explore --crashes 0 --max-states 3000000          tries all orders of two writes and one loss
 ///
 ///   explore --losses 0 --mutant AckHistoryUnflushed   finds a planted bug
 ///
