@@ -9,12 +9,12 @@ const LATE_CHECKS: u8 = 5;
 
 /// Measures the time until a message is answered, for one message at a time.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-struct Stopwatch<Id> {
+struct ResponseTimer<Id> {
     pending: Option<(Id, Instant)>,
     last: Micros,
 }
 
-impl<Id: Ord> Stopwatch<Id> {
+impl<Id: Ord> ResponseTimer<Id> {
     fn start(&mut self, id: Id, now: Instant) {
         self.pending.get_or_insert((id, now));
     }
@@ -30,8 +30,8 @@ impl<Id: Ord> Stopwatch<Id> {
 /// How long a follower takes to answer.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Latency {
-    heartbeat: Stopwatch<u64>,
-    proposal: Stopwatch<Txid>,
+    heartbeat: ResponseTimer<u64>,
+    proposal: ResponseTimer<Txid>,
     /// True if a proposal was pending since the last check. Without one, a check learns nothing.
     was_busy: bool,
     late_checks: u8,
