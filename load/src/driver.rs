@@ -120,13 +120,6 @@ pub trait Driver: Clone {
     }
 }
 
-/// Creates a value of `len` bytes for the keys of a load. The value is incompressible, and the same
-/// in each run.
-pub fn generate_value(len: u32) -> Vec<u8> {
-    let mut rng = XorShiftRng::new();
-    (0..len).map(|_| rng.below(256).to_le_bytes()[0]).collect()
-}
-
 /// Generates the same random numbers in every run (xorshift*).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct XorShiftRng(u64);

@@ -24,7 +24,7 @@ mod usage;
 mod values;
 mod workload;
 
-pub use driver::{ConnError, Driver, Op, RequestOutcome, ServerMessage, generate_value};
+pub use driver::{ConnError, Driver, Op, RequestOutcome, ServerMessage};
 pub use engine::{Engine, LoadPlan};
 pub use error::Error;
 pub use keys::{KEYS_PER_GROUP, KeySpace, ROOT_PATH};
@@ -33,5 +33,5 @@ pub use protocols::{ConnSetup, DriverConfig, NativeDriver, ReadMode, ZooKeeperDr
 pub use socket::LoadTls;
 pub use stats::{ErrorCounts, PERCENTILES, RequestStats};
 pub use usage::{own_cpu_time, process_cpu_time};
-pub use values::ValuePool;
+pub use values::{ValueContent, ValuePool};
 pub use workload::OpMix;

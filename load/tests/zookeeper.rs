@@ -23,6 +23,7 @@ impl TestConn {
         let mut conn = Self(ZooKeeperDriver::new(DriverConfig {
             keys: KeySpace::Grouped { group_count: 1 },
             value_bytes: 5,
+            value_content: zabkeeper_load::ValueContent::Random,
             read_mode,
             setup,
             request_timeout: Duration::from_secs(1),

@@ -1,6 +1,6 @@
 """The systems and loads of the comparison."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 NATIVE = "zabkeeper"
 ZOOKEEPER_PORT = "zabkeeper-zk"
@@ -42,6 +42,7 @@ class Load:
     uses_one_node: bool = False
     # None stands for the option --value-size.
     value_bytes: int | None = None
+    has_json_values: bool = False
     needs_zookeeper: bool = False
 
     def is_available(self, system: str) -> bool:
@@ -65,6 +66,14 @@ def large_values(kind: str, request: str, kilobytes: int) -> Load:
     description = f"{request} of {kilobytes} kB, 6 connections"
     return Load(
         kind, 6, description, value_bytes=1_000 * kilobytes, needs_zookeeper=True
+    )
+
+
+def large_json(kilobytes: int) -> Load:
+    return replace(
+        large_values("large-write", "setData", kilobytes),
+        description=f"setData of {kilobytes} kB of JSON, 6 connections",
+        has_json_values=True,
     )
 
 
@@ -106,6 +115,8 @@ LOADS = {
     "write-10kB": large_values("large-write", "setData", 10),
     "write-100kB": large_values("large-write", "setData", 100),
     "write-900kB": large_values("large-write", "setData", 900),
+    "write-100kB-json": large_json(100),
+    "write-900kB-json": large_json(900),
 }
 
 FIXED_RATE_LOAD = Load("fixed-rate", 64, "2,000 setData and 5,000 getData a second", 64)

@@ -99,6 +99,8 @@ class Generator:
         ]
         if load.value_bytes:
             options.append(f"--large-data={self.large_data_bytes}")
+        if load.has_json_values:
+            options.append("--json-values")
         if min_requests := timing.min_requests(load):
             options.append(f"--min-requests={min_requests}")
         sized = replace(self, value_bytes=load.value_bytes or self.value_bytes)

@@ -270,7 +270,8 @@ mod tests {
 
     #[test]
     fn replies_match_requests_when_received_byte_by_byte() {
-        let mut etcd = EtcdDriver::new(ValuePool::new(256), false);
+        let mut etcd =
+            EtcdDriver::new(ValuePool::new(256, zabkeeper_load::ValueContent::Random), false);
         let mut sent = Vec::new();
         for slot in 0..3 {
             etcd.encode_request(slot, Op::Read, 7, &mut sent);
@@ -310,7 +311,8 @@ mod tests {
 
     #[test]
     fn requests_respect_flow_control_window() {
-        let mut etcd = EtcdDriver::new(ValuePool::new(10_000), false);
+        let mut etcd =
+            EtcdDriver::new(ValuePool::new(10_000, zabkeeper_load::ValueContent::Random), false);
         let mut sent = 0;
         while etcd.has_send_window() {
             etcd.encode_request(0, Op::Write, 7, &mut Vec::new());

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     fn read(response: &str) -> Option<ServerMessage> {
-        let mut driver = HttpDriver::new(ValuePool::new(3));
+        let mut driver = HttpDriver::new(ValuePool::new(3, zabkeeper_load::ValueContent::Random));
         driver.encode_request(0, Op::Read, 7, &mut Vec::new());
         let mut message = None;
         driver.receive(response.as_bytes(), &mut Vec::new(), &mut |it| message = Some(it)).unwrap();

@@ -13,7 +13,7 @@ use std::time::Duration;
 use std::{io, thread};
 use zabkeeper_load::{
     ConnSetup, Driver, DriverConfig, Engine, KEYS_PER_GROUP, KeySpace, LoadPlan, NativeDriver, Op,
-    OpMix, ReadMode, ValuePool, ZooKeeperDriver,
+    OpMix, ReadMode, ValueContent, ValuePool, ZooKeeperDriver,
 };
 
 /// Time limit for an answer. ZooKeeper may pause for seconds while it collects garbage.
@@ -54,6 +54,9 @@ pub(crate) struct TargetArgs {
     #[arg(long, value_name = "BYTES", default_value_t = 256,
           value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     value_size: u32,
+    /// Write pieces of JSON instead of random bytes
+    #[arg(long)]
+    json_values: bool,
     /// Size of all values together, for large-write and large-read
     #[arg(long, value_name = "BYTES", default_value_t = 50_000_000,
           value_parser = clap::value_parser!(u32).range(1_000_000..))]
@@ -190,9 +193,12 @@ impl TargetArgs {
         } else {
             KeySpace::Grouped { group_count: self.keys / KEYS_PER_GROUP }
         };
+        let value_content =
+            if self.json_values { ValueContent::Json } else { ValueContent::Random };
         let config = DriverConfig {
             keys,
             value_bytes: self.value_size,
+            value_content,
             read_mode: if is_linearizable { ReadMode::Linearizable } else { ReadMode::Local },
             setup,
             request_timeout,
@@ -225,11 +231,16 @@ impl TargetArgs {
                 }
                 _ => self.execute(action, plan, ZooKeeperDriver::new(config)),
             },
-            Protocol::Http => {
-                self.execute(action, plan, HttpDriver::new(ValuePool::new(self.value_size)))
-            }
+            Protocol::Http => self.execute(
+                action,
+                plan,
+                HttpDriver::new(ValuePool::new(self.value_size, value_content)),
+            ),
             Protocol::Etcd => {
-                let driver = EtcdDriver::new(ValuePool::new(self.value_size), !is_linearizable);
+                let driver = EtcdDriver::new(
+                    ValuePool::new(self.value_size, value_content),
+                    !is_linearizable,
+                );
                 self.execute(action, plan, driver)
             }
         }

@@ -1,6 +1,7 @@
 //! The settings that the drivers of both protocols share.
 
 use crate::keys::KeySpace;
+use crate::values::ValueContent;
 use std::time::Duration;
 
 /// Determines the requests that a driver sends.
@@ -10,6 +11,8 @@ pub struct DriverConfig {
     pub keys: KeySpace,
     /// Size of each value.
     pub value_bytes: u32,
+    /// What the values consist of.
+    pub value_content: ValueContent,
     /// The guarantee of reads.
     pub read_mode: ReadMode,
     /// What a new connection does before the load begins.

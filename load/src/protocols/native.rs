@@ -35,7 +35,7 @@ impl NativeDriver {
     pub fn new(config: DriverConfig) -> Self {
         Self {
             config,
-            values: ValuePool::new(config.value_bytes),
+            values: ValuePool::new(config.value_bytes, config.value_content),
             is_ready: false,
             session: None,
             pending_requests: VecDeque::new(),

@@ -58,7 +58,7 @@ impl ZooKeeperDriver {
     pub fn new(config: DriverConfig) -> Self {
         Self {
             config,
-            values: ValuePool::new(config.value_bytes),
+            values: ValuePool::new(config.value_bytes, config.value_content),
             uses_multi_read: false,
             has_session: false,
             last_xid: 0,

@@ -87,6 +87,9 @@ pub(crate) struct LoadArgs {
     #[arg(long, value_name = "BYTES", default_value_t = 256,
           value_parser = clap::value_parser!(u32).range(0..=1_048_576))]
     pub(crate) value_size: u32,
+    /// What the values consist of. Nodes store large text in compressed form
+    #[arg(long, value_enum, default_value_t = Values::Random)]
+    pub(crate) values: Values,
     /// Duration of the measurement
     #[arg(long, short, value_name = "TIME", default_value = "10s",
           value_parser = duration::parse_timeout)]
@@ -213,6 +216,14 @@ pub(crate) enum TargetNodes {
     Spread,
     /// Only the leader
     Leader,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Values {
+    /// Bytes that cannot be compressed
+    Random,
+    /// Pieces of JSON like Solr's state.json
+    Json,
 }
 
 /// How the leader is made to fail.

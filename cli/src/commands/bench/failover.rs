@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use zabkeeper_core::zab::{RoleStatus, Status};
 use zabkeeper_load::{
     ConnSetup, DriverConfig, Engine, KeySpace, LoadPlan, NativeDriver, Op, OpMix, ReadMode,
+    ValueContent,
 };
 use zabkeeper_runtime_mio::client::{Client, Operations};
 
@@ -96,6 +97,7 @@ fn create_engine(
     let config = DriverConfig {
         keys: KeySpace::Flat { key_count: KEY_COUNT },
         value_bytes: VALUE_BYTES,
+        value_content: ValueContent::Random,
         read_mode: ReadMode::Linearizable,
         setup: ConnSetup::Plain,
         request_timeout: REQUEST_TIMEOUT,

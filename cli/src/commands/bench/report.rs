@@ -1,6 +1,6 @@
 //! Output of the results: a table for people, or JSON.
 
-use super::args::{LoadArgs, LoadKind, TargetNodes, value_name};
+use super::args::{LoadArgs, LoadKind, TargetNodes, Values, value_name};
 use crate::output::{pluralize, print_table};
 use serde_json::Value;
 use std::io::{self, Write};
@@ -16,6 +16,7 @@ pub(super) fn measurement_json(load: &LoadArgs, measurement: &Measurement) -> Va
     insert("outstanding", load.outstanding.into());
     insert("keys", load.keys.into());
     insert("value_bytes", load.value_size.into());
+    insert("values", value_name(load.values).into());
     Value::Object(fields)
 }
 
@@ -29,9 +30,10 @@ pub(super) fn print_measurements(
         LoadKind::Mixed => format!(" ({} of them writes)", load.write_share),
         _ => String::new(),
     };
+    let content = if load.values == Values::Json { " of JSON" } else { "" };
     writeln!(
         out,
-        "Load: {}{write_share}, {} of {}, connections to {}, {} outstanding each.",
+        "Load: {}{write_share}, {} of {}{content}, connections to {}, {} outstanding each.",
         value_name(load.load),
         pluralize(load.keys, "key"),
         pluralize(load.value_size, "byte"),

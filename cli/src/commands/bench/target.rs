@@ -1,6 +1,6 @@
 //! Connects the load generator to the measured ensemble.
 
-use super::args::{LoadArgs, LoadKind};
+use super::args::{LoadArgs, LoadKind, Values};
 use super::local::LocalEnsemble;
 use crate::exit::{Failure, INCOMPATIBLE, NOT_EXECUTED, OTHER_FAILURE};
 use crate::output::{pluralize, print_stderr};
@@ -10,7 +10,8 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use zabkeeper_load::{
     ConnSetup, Driver, DriverConfig, Engine, Error, KeySpace, LoadPlan, LoadTls, Measurement,
-    MeasurementTiming, NativeDriver, NodeProcess, Op, OpMix, ReadMode, ZooKeeperDriver,
+    MeasurementTiming, NativeDriver, NodeProcess, Op, OpMix, ReadMode, ValueContent,
+    ZooKeeperDriver,
 };
 
 /// Number of connections that create the keys before a measurement.
@@ -110,6 +111,10 @@ impl BenchTarget<'_> {
         DriverConfig {
             keys: KeySpace::Flat { key_count: load.keys },
             value_bytes: load.value_size,
+            value_content: match load.values {
+                Values::Random => ValueContent::Random,
+                Values::Json => ValueContent::Json,
+            },
             read_mode: match load.load {
                 LoadKind::LocalRead => ReadMode::Local,
                 LoadKind::Write | LoadKind::Read | LoadKind::Mixed => ReadMode::Linearizable,
