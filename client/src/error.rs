@@ -67,7 +67,8 @@ pub enum ClientError {
     /// to live only by being deleted and created again.
     HasAcl,
     /// The write **was executed**, and has removed an ACL. A ZooKeeper client set that ACL during
-    /// the call, after the check for [`ClientError::HasAcl`].
+    /// the call, after the check for [`ClientError::HasAcl`]. This happens only below feature
+    /// level 6.
     AclRemoved,
 }
 

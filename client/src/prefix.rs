@@ -65,6 +65,7 @@ impl Prefix {
         match step {
             Step::Check(check) => self.add_to_path(&mut check.path),
             Step::Get(path)
+            | Step::CheckNoAcl(path)
             | Step::Add { path, .. }
             | Step::AddSequential { parent: path, .. }
             | Step::Set { path, .. }

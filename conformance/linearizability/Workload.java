@@ -163,7 +163,7 @@ public class Workload {
             ZooKeeper zooKeeper = connected();
             int key = activeKey();
             long value = lastValue.incrementAndGet();
-            byte[] data = Long.toString(value).getBytes(StandardCharsets.UTF_8);
+            byte[] data = encode(value).getBytes(StandardCharsets.UTF_8);
             Integer known = versions.get(key);
             int condition = known != null && random(2) == 0 ? known : ANY_VERSION;
             String request = (known == null ? "create " : "set ") + value;
@@ -241,12 +241,23 @@ public class Workload {
             return reply;
         }
 
+        /** Some values repeat their number so often that the servers compress them. */
+        static String encode(long value) {
+            return (value + " ").repeat(value % 20 == 0 ? 5_000 : 1);
+        }
+
+        /** A damaged text gives a value that nobody has written, which the checker reports. */
+        static long decode(String text) {
+            long value = Long.parseLong(text.substring(0, text.indexOf(' ')));
+            return text.equals(encode(value)) ? value : Long.MAX_VALUE;
+        }
+
         /** Returns null if the connection or the session is lost. */
         static String get(ZooKeeper zooKeeper, int key) throws InterruptedException {
             try {
                 Stat stat = new Stat();
                 byte[] data = zooKeeper.getData("/" + key, false, stat);
-                return "value " + new String(data, StandardCharsets.UTF_8) + " version " + stat.getVersion();
+                return "value " + decode(new String(data, StandardCharsets.UTF_8)) + " version " + stat.getVersion();
             } catch (KeeperException.NoNodeException error) {
                 return error.code().name();
             } catch (KeeperException error) {

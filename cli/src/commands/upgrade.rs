@@ -11,7 +11,9 @@ use std::thread;
 use std::time::Instant;
 use zabkeeper_core::api::{LARGE_VALUES_FEATURE_LEVEL, ZOOKEEPER_FEATURE_LEVEL};
 use zabkeeper_core::types::{NodeId, Version};
-use zabkeeper_core::zab::{AdminRequest, ChangeError, MIN_RECONFIG_LEVEL, SUPPORTED_VERSIONS};
+use zabkeeper_core::zab::{
+    AdminRequest, COMPRESSION_FEATURE_LEVEL, ChangeError, MIN_RECONFIG_LEVEL, SUPPORTED_VERSIONS,
+};
 use zabkeeper_runtime_mio::admin_client::AdminClient;
 
 #[derive(Args, Debug)]
@@ -93,6 +95,8 @@ fn describe_feature_level(level: Version) -> &'static str {
     } else if level < LARGE_VALUES_FEATURE_LEVEL {
         "keys cannot be undeleted, values have at most 1 MiB, and new sessions cannot move back to \
          ZooKeeper"
+    } else if level < COMPRESSION_FEATURE_LEVEL {
+        "large values are stored without compression"
     } else {
         "all features of this release"
     }

@@ -6,7 +6,7 @@ use crate::archive;
 use crate::cli_support::wait_until;
 use crate::data::fixtures;
 use crate::linked_history::wait_until_recorded;
-use crate::support::flood::{BUSY_JOURNAL, flood_until};
+use crate::support::flood::{BUSY_JOURNAL, flood_with};
 use crate::support::{TestEnsemble, TestNode};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -55,10 +55,15 @@ pub(crate) fn record(program: &Path, to: &Path) {
         wait_until_recorded(node);
         node.succeed(&["set", "app", value]);
         let revision = wait_until_recorded(node);
-        flood_until(&ensemble, |_| {
-            node.data_dir().join(RESERVE).exists()
-                && node.segment_bytes("journal-") > LONG_LOG_BYTES
-        });
+        // An archive omits zeros.
+        flood_with(
+            &ensemble,
+            |bytes| vec![0; bytes],
+            |_| {
+                node.data_dir().join(RESERVE).exists()
+                    && node.segment_bytes("journal-") > LONG_LOG_BYTES
+            },
+        );
         revision
     });
     node.succeed(&["set", "app", "only in the log"]);

@@ -1,7 +1,7 @@
 //! Tests the guarantees of an ensemble of three real processes when nodes are killed or paused.
 
 use crate::cli_support::wrap_command;
-use crate::support::{TestEnsemble, key, timed};
+use crate::support::{TestEnsemble, filler, key, timed};
 use serde_json::json;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
@@ -240,7 +240,7 @@ fn far_behind_follower_gets_a_snapshot() {
     client.delete(&key("gone"), false).expect("a write works");
     // The writes fill three segments of the journal, so that the first segment is deleted.
     for number in 0..250 {
-        let value = vec![b'x'; 100_000];
+        let value = filler(0, 100_000).into_bytes();
         client.set(&key(&format!("big/{}", number % 10)), value.into()).expect("a write works");
     }
     ensemble.restart(follower);

@@ -8,6 +8,7 @@ mod support;
 
 mod client;
 mod client_tour;
+mod compression;
 mod default_dir;
 mod embedded;
 mod endpoints;

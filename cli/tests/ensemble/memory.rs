@@ -1,7 +1,7 @@
 //! The same keys need about the same memory, however they have reached a node.
 
 use crate::cli_support::{wait_until, wrap_command};
-use crate::support::{Port, TestEnsemble, TestNode, key};
+use crate::support::{Port, TestEnsemble, TestNode, filler, key};
 use serde_json::json;
 use std::fs;
 use std::time::Duration;
@@ -103,12 +103,14 @@ fn sled_adds_little_memory_to_a_full_copy_of_the_tree() {
     let rewrite = |ensemble: &TestEnsemble, byte| {
         let mut client = ensemble.client_of(&[leader]);
         for number in 0..750 {
-            client.set(&key(&format!("k{number}")), vec![byte; 100_000].into()).unwrap();
+            client
+                .set(&key(&format!("k{number}")), filler(byte, 100_000).into_bytes().into())
+                .unwrap();
         }
     };
     rewrite(&ensemble, 9);
     let [tables_kib, sled_kib] = [0, 1].map(|round| {
-        let follower = followers[usize::from(round)];
+        let follower = followers[round];
         ensemble.converge_within(SLED_COPY_LIMIT);
         ensemble.kill(follower);
         let logged = ensemble[follower].log().len();

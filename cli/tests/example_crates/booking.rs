@@ -1,7 +1,7 @@
 //! The example of the guide, as real processes. Each is this test program, started again.
 
 use crate::cli_support::wait_until;
-use crate::support::{TestEnsemble, TestEnsembleBuilder, TestNode};
+use crate::support::{TestEnsemble, TestEnsembleBuilder, TestNode, filler};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -81,7 +81,7 @@ fn survive_kills_and_grow(builder: TestEnsembleBuilder) {
     let mut processes: Vec<_> = (0..3).map(|index| Process::spawn(&ensemble[index])).collect();
     // These fill the first segment of the journal, so that the fourth process needs a snapshot.
     for _ in 0..10 {
-        processes[0].ask(&format!("book 99 {}", "x".repeat(1_000_000)));
+        processes[0].ask(&format!("book 99 {}", filler(0, 1_000_000)));
     }
     (0..30).for_each(|seat| processes[seat as usize % 3].book(seat));
     let leader = (0..3).position(|index| !ensemble[index].status().followers.is_empty()).unwrap();

@@ -1,12 +1,13 @@
 //! Clients that write large values as fast as they can.
 
-use super::{TestEnsemble, key};
+use super::{TestEnsemble, filler, key};
 use crate::cli_support::TEST_TIMEOUT;
 use std::mem::DropGuard;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 use zabkeeper_client::{Client, Operations};
+use zabkeeper_core::types::Payload;
 
 /// For [`TestNode::spawn_preloaded`](super::TestNode::spawn_preloaded).
 pub(crate) const BUSY_JOURNAL: &str = include_str!("busy_journal.c");
@@ -16,14 +17,24 @@ const WRITER_COUNT: usize = 8;
 const MAX_BYTES: u64 = 3 << 30;
 
 /// Rewrites some keys below `large` until `is_done` returns true. It gets the number of bytes that
-/// were acknowledged. The values are zeros, which an archive omits.
-pub(crate) fn flood_until(ensemble: &TestEnsemble, mut is_done: impl FnMut(u64) -> bool) {
+/// were acknowledged. The values cannot be compressed.
+pub(crate) fn flood_until(ensemble: &TestEnsemble, is_done: impl FnMut(u64) -> bool) {
+    flood_with(ensemble, |bytes| filler(0, bytes).into_bytes(), is_done);
+}
+
+/// Like [`flood_until`], with the value that `new_value` makes for the given size.
+pub(crate) fn flood_with(
+    ensemble: &TestEnsemble,
+    new_value: fn(usize) -> Vec<u8>,
+    mut is_done: impl FnMut(u64) -> bool,
+) {
+    let value = Payload::from(new_value(VALUE_BYTES));
     let (written_bytes, must_stop) = (AtomicU64::new(0), AtomicBool::new(false));
     let write = |mut client: Client, first_key: usize| {
         let numbers = (first_key..).step_by(WRITER_COUNT);
         for number in numbers.take_while(|_| !must_stop.load(Ordering::Relaxed)) {
             let name = key(&format!("large/{}", number % KEY_COUNT));
-            if client.set(&name, vec![0; VALUE_BYTES].into()).is_ok() {
+            if client.set(&name, value.clone()).is_ok() {
                 written_bytes.fetch_add(VALUE_BYTES as u64, Ordering::Relaxed);
             }
         }

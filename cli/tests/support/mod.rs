@@ -8,11 +8,13 @@ mod ensemble;
 pub(crate) mod flood;
 mod http;
 mod node;
+mod values;
 
 pub(crate) use addresses::{Addresses, Port, own_host, spare_host, unused_addr};
 pub(crate) use ensemble::{TestEnsemble, TestEnsembleBuilder};
 pub(crate) use http::{Connection, Http, HttpReply, http_get};
 pub(crate) use node::{TestNode, kill_leader_last, read_node_token};
+pub(crate) use values::{filler, text};
 
 use std::time::{Duration, Instant};
 use zabkeeper_core::api::Path;

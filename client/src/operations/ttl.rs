@@ -16,10 +16,10 @@ use crate::error::ClientError;
 use crate::results::{CasResult, Completion, Read, Written};
 use std::time::Duration;
 use zabkeeper_core::api::{
-    Check, Command, CreateMode, ExpectedState, KeyValue, Op, Owner, ParentPolicy, Path, Step,
-    StepResult, Txn,
+    ACL_CHECK_FEATURE_LEVEL, Check, Command, CommandError, CreateMode, ExpectedState, KeyValue, Op,
+    Owner, ParentPolicy, Path, Response, Step, StepResult, Txn,
 };
-use zabkeeper_core::types::{Payload, ReadLevel, Revision};
+use zabkeeper_core::types::{Payload, ReadLevel, RefuseReason, Revision};
 
 /// A write that sets a key with a time to live, if the key meets the condition `expected`.
 pub(crate) struct TtlWrite<'a> {
@@ -51,10 +51,13 @@ impl<'a> TtlWrite<'a> {
         mut current: Option<KeyValue>,
         mut execute: impl FnMut(Op) -> F,
     ) -> Result<CasResult, ClientError> {
+        let mut checks_acl = true;
         if needs_new_key(current.as_ref(), self.ttl_millis) {
             // The condition of the write would not detect that a local read has missed a setACL.
             let TypedOp { op, decode } = TypedOp::get(self.path, ReadLevel::Linearizable);
             current = execute(op).await.and_then(decode)?.answer;
+            // A refusal would tell the level too, but operators get an alert for many refusals.
+            checks_acl = !execute(Op::Status).await.is_ok_and(|it| lacks_acl_checks(&it.response));
         }
         loop {
             let unchanged_check = expect_unchanged(current.as_ref());
@@ -66,11 +69,27 @@ impl<'a> TtlWrite<'a> {
             let then = if is_refused {
                 Vec::new()
             } else {
-                ttl_steps(self.path.clone(), current.as_ref(), self.value.clone(), self.ttl_millis)
+                ttl_steps(
+                    self.path.clone(),
+                    current.as_ref(),
+                    self.value.clone(),
+                    self.ttl_millis,
+                    checks_acl,
+                )
             };
+            let has_acl_check = matches!(then.first(), Some(Step::CheckNoAcl(_)));
             let otherwise = vec![Step::Get(self.path.clone())];
             let txn = Op::Write(Command::Txn(Txn { checks, then, otherwise }));
-            let (revision, txn_result) = execute(txn).await.and_then(decode_txn_result)?;
+            let (revision, txn_result) = match execute(txn).await {
+                // The feature level is too low, or the node's release does not know the step.
+                Err(ClientError::Refused(RefuseReason::Unsupported) | ClientError::Invalid(_))
+                    if has_acl_check =>
+                {
+                    checks_acl = false;
+                    continue;
+                }
+                result => result.and_then(decode_txn_result)?,
+            };
             if is_refused && txn_result.checks_passed {
                 return Err(ClientError::HasAcl);
             }
@@ -95,13 +114,17 @@ impl<'a> TtlWrite<'a> {
                 }
                 Ok(Some(StepResult::Read(latest))) => current = latest,
                 Ok(_) => return Err(ClientError::Unknown),
+                Err(failure) if failure.error == CommandError::CheckFailed => {
+                    return Err(ClientError::HasAcl);
+                }
                 Err(failure) => return Err(failure.error.into()),
             }
         }
     }
 }
 
-fn needs_new_key(current: Option<&KeyValue>, millis: u64) -> bool {
+/// True if [`ttl_steps`] would delete the key and create it again.
+pub fn needs_new_key(current: Option<&KeyValue>, millis: u64) -> bool {
     current.is_some_and(|key_value| key_value.stat.owner != Owner::TimeToLive(millis))
 }
 
@@ -110,14 +133,28 @@ pub fn would_remove_acl(current: Option<&KeyValue>, millis: u64) -> bool {
     needs_new_key(current, millis) && current.is_some_and(|it| it.stat.access.list != 0)
 }
 
+/// True if this is the status of a node whose feature level is too low for a [`Step::CheckNoAcl`].
+pub fn lacks_acl_checks(response: &Response) -> bool {
+    matches!(response, Response::Status(it) if it.membership.level() < ACL_CHECK_FEATURE_LEVEL)
+}
+
 /// True if these results of [`ttl_steps`] show that the deleted key had an ACL.
 pub fn has_removed_acl(results: &[StepResult]) -> bool {
     matches!(results, [StepResult::Written(deleted), _] if deleted.access.list != 0)
 }
 
 /// The steps that give a key the value and the time to live, if it is still as in `current`. The
-/// caller must check [`would_remove_acl`] before, and [`has_removed_acl`] afterwards.
-pub fn ttl_steps(path: Path, current: Option<&KeyValue>, value: Payload, millis: u64) -> Vec<Step> {
+/// caller must check [`would_remove_acl`] before.
+///
+/// With `checks_acl`, the steps fail with [`CommandError::CheckFailed`] instead of removing an ACL
+/// that was set meanwhile. That needs feature level 6. Otherwise, check [`has_removed_acl`].
+pub fn ttl_steps(
+    path: Path,
+    current: Option<&KeyValue>,
+    value: Payload,
+    millis: u64,
+    checks_acl: bool,
+) -> Vec<Step> {
     let parents = ParentPolicy::Make;
     let mode = CreateMode::TtlMillis(millis);
     match current.map(|key_value| key_value.stat.owner) {
@@ -127,7 +164,8 @@ pub fn ttl_steps(path: Path, current: Option<&KeyValue>, value: Payload, millis:
         None => vec![Step::Add { path, value, parents, mode }],
         Some(_) => {
             let delete = Step::Delete { path: path.clone(), recursive: false };
-            vec![delete, Step::Add { path, value, parents, mode }]
+            let check = checks_acl.then(|| Step::CheckNoAcl(path.clone()));
+            check.into_iter().chain([delete, Step::Add { path, value, parents, mode }]).collect()
         }
     }
 }
@@ -146,8 +184,8 @@ mod tests {
     use std::assert_matches;
     use std::mem;
     use zabkeeper_core::api::{
-        Acl, AclEntry, Permissions, RejectReason, Response, Secret, SessionSeq,
-        ZOOKEEPER_FEATURE_LEVEL, ZkCommand, ZkId, ZkIds, ZkOp,
+        Acl, AclEntry, Permissions, RejectReason, Secret, SessionSeq, ZOOKEEPER_FEATURE_LEVEL,
+        ZkCommand, ZkId, ZkIds, ZkOp,
     };
     use zabkeeper_core::replica::application::Application;
     use zabkeeper_core::store::Store;
@@ -165,6 +203,8 @@ mod tests {
         concurrent_commands: Vec<Command>,
         /// If set, local reads see this earlier state.
         outdated_store: Option<Store>,
+        /// If set, the node answers a transaction with a [`Step::CheckNoAcl`] with this error.
+        acl_check_error: Option<ClientError>,
     }
 
     impl InMemoryClient {
@@ -174,6 +214,7 @@ mod tests {
                 revision: Revision::ZERO,
                 concurrent_commands: Vec::new(),
                 outdated_store: None,
+                acl_check_error: None,
             }
         }
 
@@ -215,6 +256,12 @@ mod tests {
     impl Operations for InMemoryClient {
         fn execute(&mut self, op: Op) -> Result<Completion, ClientError> {
             match op {
+                Op::Write(Command::Txn(txn))
+                    if let Some(error) = &self.acl_check_error
+                        && txn.steps().any(|step| matches!(step, Step::CheckNoAcl(_))) =>
+                {
+                    Err(error.clone())
+                }
                 Op::Write(command) => {
                     for other in mem::take(&mut self.concurrent_commands) {
                         self.apply(&other);
@@ -301,15 +348,33 @@ mod tests {
     }
 
     #[test]
-    fn an_acl_that_is_set_just_before_the_write_is_kept_or_its_loss_is_reported() {
+    fn an_acl_that_is_set_just_before_the_write_is_kept() {
         for (permissions, error) in [
             (Permissions::WRITE, ClientError::PermissionDenied),
-            (Permissions::READ, ClientError::AclRemoved),
+            (Permissions::READ, ClientError::HasAcl),
         ] {
             let mut client = InMemoryClient::new();
             client.apply(&set_command("a"));
             client.concurrent_commands = vec![client.set_acl_command("a", permissions)];
             assert_eq!(client.set_key_with_ttl("a", "b"), Err(error));
+            // Only the open ACL would let this client both read and write the key.
+            let written = client.set(&path("a"), b"c".as_slice().into());
+            assert!(written.is_err() || client.get(&path("a"), ReadLevel::Linearizable).is_err());
+        }
+    }
+
+    #[test]
+    fn without_the_check_of_acls_a_key_is_still_recreated_and_a_lost_acl_is_reported() {
+        let of_lower_level = ClientError::Refused(RefuseReason::Unsupported);
+        let of_older_release = ClientError::Invalid("step is missing".to_owned());
+        for error in [of_lower_level, of_older_release] {
+            let mut client = InMemoryClient::new();
+            client.acl_check_error = Some(error);
+            client.apply(&set_command("a"));
+            assert_eq!(client.set_key_with_ttl("a", "b").unwrap().stat.owner, TTL_OWNER);
+            client.apply(&set_command("b"));
+            client.concurrent_commands = vec![client.set_acl_command("b", Permissions::READ)];
+            assert_eq!(client.set_key_with_ttl("b", "b"), Err(ClientError::AclRemoved));
         }
     }
 

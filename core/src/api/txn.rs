@@ -4,7 +4,7 @@
 use super::error::CommandError;
 use super::path::Path;
 use super::stat::{KeyValue, Stat};
-use crate::types::{Payload, Revision};
+use crate::types::{Payload, Revision, Version};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -82,7 +82,13 @@ pub enum Step {
         /// Also deletes all keys below `path`.
         recursive: bool,
     },
+    /// Fails if the key has a ZooKeeper ACL other than the open one. Below the
+    /// [`ACL_CHECK_FEATURE_LEVEL`], nodes refuse a transaction with this step.
+    CheckNoAcl(Path),
 }
+
+/// The lowest feature level at which a transaction may have a [`Step::CheckNoAcl`].
+pub const ACL_CHECK_FEATURE_LEVEL: Version = Version::new(6);
 
 /// How to handle missing parents of a new key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -126,7 +132,7 @@ pub struct TxnResult {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum StepResult {
-    /// Result of a [`Step::Check`] whose condition holds.
+    /// Result of a [`Step::Check`] or [`Step::CheckNoAcl`] whose condition holds.
     CheckPassed,
     /// The key that was read, or `None` if it does not exist.
     Read(Option<KeyValue>),
@@ -193,6 +199,7 @@ impl Step {
             Self::Check(check) => &check.path,
             Self::AddSequential { parent, .. } => parent,
             Self::Get(path)
+            | Self::CheckNoAcl(path)
             | Self::Add { path, .. }
             | Self::Set { path, .. }
             | Self::Delete { path, .. } => path,
@@ -205,7 +212,7 @@ impl Step {
             Self::Add { value, .. }
             | Self::AddSequential { value, .. }
             | Self::Set { value, .. } => Some(value),
-            Self::Check(_) | Self::Get(_) | Self::Delete { .. } => None,
+            Self::Check(_) | Self::CheckNoAcl(_) | Self::Get(_) | Self::Delete { .. } => None,
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod access_checks;
 mod authenticated_datagrams;
+mod compression;
 mod connection_start;
 mod decoders;
 mod history_files;
@@ -16,6 +17,7 @@ mod zookeeper_files;
 pub use crate::events::{node_events, reached_transitions};
 pub use access_checks::access_checks;
 pub use authenticated_datagrams::authenticated_datagrams;
+pub use compression::compressed_values;
 pub use connection_start::connection_start;
 pub use decoders::{configuration, journal_files, journal_records};
 pub use history_files::history_files;
@@ -51,6 +53,7 @@ pub const TARGETS: &[(&str, FuzzTarget)] = &[
     ("key_files", key_files),
     ("key_stores", key_stores),
     ("history_files", history_files),
+    ("compressed_values", compressed_values),
 ];
 
 /// Finds the fuzz target with this name.

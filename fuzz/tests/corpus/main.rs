@@ -31,6 +31,7 @@ use zabkeeper_fuzz::mutation::mutate_random_input;
 use zabkeeper_fuzz::targets::TARGETS;
 use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
 use zabkeeper_proto::{Datagram, authenticated, encode_datagram, peer, record};
+use zabkeeper_runtime_mio::storage::compression::{CompressedCommands, compress};
 use zabkeeper_runtime_mio::storage::{self, BootstrapConfig, JournalOptions, Options};
 use zookeeper_seeds::length_prefixed;
 
@@ -128,6 +129,7 @@ fn seed_corpus() -> BTreeMap<&'static str, SeedFiles> {
         ("client_frames", [client_frame_seeds(), access_frame_seeds()].concat()),
         ("journal_records", journal_record_seeds()),
         ("journal_files", journal_file_seeds()),
+        ("compressed_values", compressed_value_seeds()),
         ("configuration", configuration_seeds()),
         (
             "snapshots",
@@ -383,6 +385,16 @@ fn records() -> Vec<Record> {
         Record::Commit(txid(1, 1)),
         Record::Begin(BootTokens::first(BootToken::new(7))),
     ]
+}
+
+fn compressed_value_seeds() -> SeedFiles {
+    let value = b"a line of text\n".repeat(600);
+    let body = EntryBody::Command(value.clone().into());
+    let txid = Txid::first(Epoch::new(1));
+    let entries = vec![Entry::new(Position::ZERO, txid, WallTime::from_millis(1), None, body)];
+    let mut record = Vec::new();
+    CompressedCommands::compress(&entries).encode_record(entries, Txid::ZERO, &mut record);
+    vec![("value".into(), compress(&value).unwrap().to_vec()), ("record".into(), record)]
 }
 
 fn journal_record_seeds() -> SeedFiles {

@@ -96,6 +96,7 @@ impl From<&Step> for wire::Step {
             Step::Delete { path, recursive } => {
                 Wire::Delete(wire::Delete { path: path_to_wire(path), recursive: *recursive })
             }
+            Step::CheckNoAcl(path) => Wire::CheckNoAcl(path_to_wire(path)),
             _ => unknown_variant(),
         };
         Self { step: Some(step) }
@@ -119,6 +120,7 @@ impl TryFrom<wire::Step> for Step {
         };
         Ok(match wire.step.ok_or(DecodeError::Missing("step"))? {
             Wire::Check(check) => Self::Check(check.try_into()?),
+            Wire::CheckNoAcl(path) => Self::CheckNoAcl(Path::parse(&path)?),
             Wire::Get(get) => Self::Get(Path::parse(&get.path)?),
             Wire::Add(add) => {
                 let (path, value, parents, mode) = put(add)?;

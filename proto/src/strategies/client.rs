@@ -123,6 +123,7 @@ pub fn txn() -> BoxedStrategy<Txn> {
     let step = prop_oneof![
         txn_check().prop_map(Step::Check),
         path().prop_map(Step::Get),
+        path().prop_map(Step::CheckNoAcl),
         (put_args.clone(), create_mode()).prop_map(|((path, value, parents), create_mode)| {
             Step::Add { path, value, parents, mode: create_mode }
         }),

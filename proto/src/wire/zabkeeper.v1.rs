@@ -1552,7 +1552,7 @@ pub mod check {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Step {
-    #[prost(oneof = "step::Step", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "step::Step", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub step: ::core::option::Option<step::Step>,
 }
 /// Nested message and enum types in `Step`.
@@ -1574,6 +1574,9 @@ pub mod step {
         /// previous ones.
         #[prost(message, tag = "6")]
         Next(super::PutNext),
+        /// The transaction fails if the key with this path has an ACL. Needs feature level 6.
+        #[prost(string, tag = "7")]
+        CheckNoAcl(::prost::alloc::string::String),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -30,6 +30,8 @@ pub(super) struct StorageShared {
     pub(super) is_purge_pending: AtomicBool,
     /// The duration of the journal's last flush if the disk stays slow, and otherwise 0.
     pub(super) slow_flush_millis: AtomicU64,
+    /// True once the journal's fence is durable, so that the state may have compressed values.
+    pub(super) allows_compression: AtomicBool,
     /// The last snapshot that was made durable.
     sealed_snapshot: Mutex<Option<SealedGeneration>>,
     notify: Box<dyn Fn() + Send + Sync>,
@@ -56,6 +58,7 @@ impl StorageShared {
             writing_snapshot_id: AtomicU64::new(NO_SNAPSHOT),
             is_purge_pending: AtomicBool::new(false),
             slow_flush_millis: AtomicU64::new(0),
+            allows_compression: AtomicBool::new(false),
             sealed_snapshot: Mutex::new(None),
             notify,
             dir,

@@ -49,6 +49,9 @@ pub(super) fn run_state_worker(
         };
         match job {
             Ok(job) => {
+                if shared.allows_compression.load(Ordering::Relaxed) {
+                    generations.allow_compression();
+                }
                 if run_state_job(&mut generations, job, shared)?.is_break() {
                     return Ok(());
                 }

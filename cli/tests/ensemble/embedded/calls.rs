@@ -2,7 +2,7 @@
 
 use super::support::{Words, fill, forgetful, handle, metrics_text, options, start, words};
 use crate::cli_support::wait_until;
-use crate::support::TestNode;
+use crate::support::{TestNode, filler};
 use serde::{Deserialize, Serialize, Serializer, ser};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -97,7 +97,7 @@ fn retried_proposals_count_once_across_elections_and_snapshots() {
     // A new node needs a snapshot only if the first segment of the journal is gone.
     for number in 0..40 {
         let id = handle(&nodes[0]).new_proposal_id().wait().unwrap();
-        let word = "x".to_owned() + &" ".repeat(if number < 10 { 1_000_000 } else { 0 });
+        let word = "x\t".to_owned() + &filler(number, if number < 10 { 1_000_000 } else { 0 });
         let retry = || handle(&nodes[0]).propose_once(id, word.clone()).wait();
         let position = std::iter::repeat_with(retry).take(5).find_map(Result::ok).unwrap();
         sent.push((id, "x".into(), position));

@@ -3,6 +3,7 @@
 use super::support::{forgetful, handle, metrics_text, start};
 use crate::cli_support::{TestProcess, wait_within};
 use crate::memory::{MAX_SLED_KIB, status_kib};
+use crate::support::filler;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::process::Command;
@@ -68,7 +69,7 @@ fn sled_adds_little_memory_to_a_full_copy_of_a_machine() {
     let [_, tables_kib, sled_kib] = rounds.map(|(letter, engine)| {
         let handle = handle(&nodes[0]);
         handle.propose(Change::Fill(letter)).wait().unwrap();
-        let pad = |bytes| handle.propose(Change::Pad("x".repeat(bytes))).wait().unwrap();
+        let pad = |bytes| handle.propose(Change::Pad(filler(0, bytes))).wait().unwrap();
         // These exceed two segments, so that the child cannot catch up from the journal.
         (0..20).for_each(|_| pad(900_000));
         wait_within(TIME_LIMIT, "no journal has the command", || {

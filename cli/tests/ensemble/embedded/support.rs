@@ -23,7 +23,8 @@ impl Machine for Words {
 
     fn apply(&mut self, _: EntryMeta, word: String) -> usize {
         assert_ne!(word, "poison");
-        self.list.push(word.trim().to_owned());
+        // What follows a tab only takes space in the journal.
+        self.list.push(word.split_once('\t').map_or(word.as_str(), |(kept, _)| kept).to_owned());
         self.list.len()
     }
 }

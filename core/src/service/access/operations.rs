@@ -38,6 +38,11 @@ pub(in crate::service) fn access_command(command: &Command) -> Option<&AccessCom
     }
 }
 
+pub(in crate::service) fn has_acl_check(command: &Command) -> bool {
+    let Command::Txn(txn) = without_sequence(command) else { return false };
+    txn.steps().any(|step| matches!(step, Step::CheckNoAcl(_)))
+}
+
 /// The first subtree that a command may delete.
 pub(in crate::service) fn deleted_subtree(command: &Command) -> Option<&Path> {
     match without_sequence(command) {

@@ -1,7 +1,10 @@
 //! Checks connections again after their identities, the settings, or users and roles have changed.
 
 use super::zookeeper::choose_identity;
-use crate::api::{ACCESS_FEATURE_LEVEL, AccessMode, CallerId, Permission, Refusal, RequestResult};
+use crate::api::{
+    ACCESS_FEATURE_LEVEL, ACL_CHECK_FEATURE_LEVEL, AccessMode, CallerId, Permission, Refusal,
+    RequestResult,
+};
 use crate::service::conn::Protocol;
 use crate::service::transport::Transport;
 use crate::service::{Service, WatcherId};
@@ -12,6 +15,7 @@ use core::mem;
 
 impl Service {
     fn set_feature_level(&mut self, level: Version) {
+        self.supports_acl_checks = level >= ACL_CHECK_FEATURE_LEVEL;
         let supports_users = level >= ACCESS_FEATURE_LEVEL;
         if self.access.policy.supports_users != supports_users {
             self.access.policy.supports_users = supports_users;

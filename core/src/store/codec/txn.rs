@@ -29,6 +29,7 @@ const STEP_DELETE_RECURSIVE: u8 = 8;
 /// whether the step creates missing parents.
 const STEP_ADD_WITH_MODE: u8 = 9;
 const STEP_ADD_SEQUENTIAL: u8 = 10;
+const STEP_CHECK_NO_ACL: u8 = 11;
 
 const MODE_EPHEMERAL: u8 = 1;
 const MODE_CONTAINER: u8 = 2;
@@ -51,6 +52,7 @@ struct EncodedList<'a> {
 /// What a [`Step`] does with its path.
 pub(crate) enum StepOp<'a> {
     Check(ExpectedState),
+    CheckNoAcl,
     Get,
     Add { value: &'a [u8], parents: ParentPolicy, mode: CreateMode },
     AddSequential { prefix: &'a str, value: &'a [u8], parents: ParentPolicy, mode: CreateMode },
@@ -131,6 +133,7 @@ impl StepOp<'_> {
         let path = Path::from_validated(path);
         match self {
             Self::Check(expected) => Step::Check(Check { path, expected }),
+            Self::CheckNoAcl => Step::CheckNoAcl(path),
             Self::Get => Step::Get(path),
             Self::Add { value, parents, mode } => {
                 Step::Add { path, value: value.into(), parents, mode }
@@ -177,7 +180,7 @@ fn read_step<'a>(
         return read_check(reader, read_path)
             .map(|(path, expected)| (path, StepOp::Check(expected)));
     }
-    if !(STEP_GET..=STEP_ADD_SEQUENTIAL).contains(&kind) {
+    if !(STEP_GET..=STEP_CHECK_NO_ACL).contains(&kind) {
         return Err(DecodeError::Kind(kind));
     }
     let path = read_path(reader)?;
@@ -186,6 +189,7 @@ fn read_step<'a>(
         _ => ParentPolicy::Make,
     };
     let op = match kind {
+        STEP_CHECK_NO_ACL => StepOp::CheckNoAcl,
         STEP_GET => StepOp::Get,
         STEP_ADD | STEP_ADD_REQUIRE_PARENT => {
             StepOp::Add { value: read_value(reader)?, parents, mode: CreateMode::Persistent }
@@ -279,6 +283,7 @@ impl Step {
                 put_bytes(out, value);
                 return;
             }
+            Self::CheckNoAcl(_) => STEP_CHECK_NO_ACL,
             Self::Get(_) => STEP_GET,
             Self::Add { parents: ParentPolicy::Make, .. } => STEP_ADD,
             Self::Add { parents: ParentPolicy::Need, .. } => STEP_ADD_REQUIRE_PARENT,

@@ -153,6 +153,14 @@ impl AuthorizedTree<'_, &mut Store> {
                 }
                 return Ok(StepResult::CheckPassed);
             }
+            StepOp::CheckNoAcl => {
+                budget.charge_result(0)?;
+                self.charge(1);
+                if self.read(&key)?.is_some_and(|node| node.stat().access.list != 0) {
+                    return Err(CommandError::CheckFailed);
+                }
+                return Ok(StepResult::CheckPassed);
+            }
             StepOp::Get => {
                 self.charge(1);
                 let key_value = self.get(&Path::from_validated(path))?;

@@ -12,9 +12,9 @@ use super::access::commands_with_users;
 use super::path;
 use super::zookeeper::{commands_of_level_4, undelete_commands};
 use crate::api::{
-    Attachment, Check, Command, CreateMode, DERIVED_PASSWORDS_FEATURE_LEVEL, ExpectedState,
-    ParentPolicy, Secret, SessionCommand, SessionSeq, Step, Txn, UNDELETE_FEATURE_LEVEL,
-    ZOOKEEPER_FEATURE_LEVEL, ZkCommand,
+    ACL_CHECK_FEATURE_LEVEL, Attachment, Check, Command, CreateMode,
+    DERIVED_PASSWORDS_FEATURE_LEVEL, ExpectedState, ParentPolicy, Secret, SessionCommand,
+    SessionSeq, Step, Txn, UNDELETE_FEATURE_LEVEL, ZOOKEEPER_FEATURE_LEVEL, ZkCommand,
 };
 use crate::replica::application::Application;
 use crate::store::Store;
@@ -222,4 +222,11 @@ fn formats_match_golden_file_of_feature_level_5() {
 #[test]
 fn format_of_undelete_matches_golden_file_of_feature_level_5() {
     check_golden_file("golden-level-5-undelete.txt", UNDELETE_FEATURE_LEVEL, &undelete_commands());
+}
+
+#[test]
+fn check_of_an_acl_matches_golden_file_of_feature_level_6() {
+    let commands =
+        [transact([Step::CheckNoAcl(path("a")), add("a", CreateMode::Persistent)].into())];
+    check_golden_file("golden-level-6.txt", ACL_CHECK_FEATURE_LEVEL, &commands);
 }

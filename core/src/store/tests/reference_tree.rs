@@ -133,6 +133,8 @@ impl ReferenceTree {
         let (required_parent, command) = match step.clone() {
             Step::Check(check) if self.is_satisfied(&check) => return Ok(StepResult::CheckPassed),
             Step::Check(_) => return Err(CommandError::CheckFailed),
+            // No command of this model sets an ACL.
+            Step::CheckNoAcl(_) => return Ok(StepResult::CheckPassed),
             Step::Get(path) => return Ok(StepResult::Read(self.get(&path))),
             Step::Add { path, value, parents, mode: _ } => (
                 path.clone().parent().filter(|_| parents == ParentPolicy::Need),

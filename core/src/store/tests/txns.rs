@@ -33,14 +33,15 @@ fn arb_step() -> impl Strategy<Value = Step> {
     let parents = prop_oneof![3 => Just(ParentPolicy::Make), 1 => Just(ParentPolicy::Need)];
     let new = (arb_path(), arb_value(), parents).boxed();
     prop_oneof![
-        1 => arb_check().prop_map(Step::Check),
-        2 => arb_path().prop_map(Step::Get),
-        3 => new.clone().prop_map(|(path, value, parents)| {
-            Step::Add { path, value, parents, mode: CreateMode::Persistent }
-        }),
-        5 => new.prop_map(|(path, value, parents)| Step::Set { path, value, parents }),
-        3 => (arb_path(), any::<bool>()).prop_map(|(path, recursive)| Step::Delete { path, recursive }),
-    ]
+            1 => arb_check().prop_map(Step::Check),
+            2 => arb_path().prop_map(Step::Get),
+    1 => arb_path().prop_map(Step::CheckNoAcl),
+            3 => new.clone().prop_map(|(path, value, parents)| {
+                Step::Add { path, value, parents, mode: CreateMode::Persistent }
+            }),
+            5 => new.prop_map(|(path, value, parents)| Step::Set { path, value, parents }),
+            3 => (arb_path(), any::<bool>()).prop_map(|(path, recursive)| Step::Delete { path, recursive }),
+        ]
 }
 
 fn arb_txn() -> impl Strategy<Value = Txn> {

@@ -101,7 +101,9 @@ pub(super) fn requests() -> Vec<ClientRequest> {
     ];
     let request = |op| ClientRequest { id: 7, timeout_ms: 5000, op };
     let ops = ops.into_iter().chain(access::ops()).chain(partial_listings());
-    ops.chain(client_and_acl_lookups()).chain([load_request()]).map(request).collect()
+    let acl_check = Txn { then: vec![Step::CheckNoAcl(path("a"))], ..Txn::default() };
+    let latest = [load_request(), Op::Write(Command::Txn(acl_check))];
+    ops.chain(client_and_acl_lookups()).chain(latest).map(request).collect()
 }
 
 fn load_request() -> Op {

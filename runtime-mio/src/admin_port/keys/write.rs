@@ -12,10 +12,13 @@ use hyper::StatusCode;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_ENCODING, CONTENT_RANGE, IF_NONE_MATCH};
 use std::time::Instant;
-use zabkeeper_client::parts::{expect_unchanged, has_removed_acl, ttl_steps, would_remove_acl};
+use zabkeeper_client::parts::{
+    expect_unchanged, has_removed_acl, lacks_acl_checks, needs_new_key, ttl_steps, would_remove_acl,
+};
 use zabkeeper_client::{Completion, Written};
 use zabkeeper_core::api::{
-    Check, Command, ExpectedState, Op, ParentPolicy, Path, Refusal, Response, Step, StepResult, Txn,
+    Check, Command, CommandError, ExpectedState, Op, ParentPolicy, Path, Refusal, Response, Step,
+    StepResult, Txn,
 };
 use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::Payload;
@@ -166,7 +169,11 @@ async fn write_if(
     let txn = Command::Txn(Txn { checks, then: steps, otherwise: Vec::new() });
     let Completion { revision, response, .. } = connection.execute(Op::Write(txn)).await?;
     let Response::Txn(result) = response else { return Err(errors::failed_write(&response)) };
-    let steps = result.steps.map_err(|failure| errors::command_error(path, failure.error))?;
+    let steps = result.steps.map_err(|failure| match failure.error {
+        // The only check among the steps is that of `ttl_steps`.
+        CommandError::CheckFailed => errors::has_acl(path),
+        error => errors::command_error(path, error),
+    })?;
     match steps.last() {
         _ if !result.checks_passed => Ok(None),
         _ if has_removed_acl(&steps) => Err(errors::acl_removed(path)),
@@ -195,7 +202,10 @@ async fn set_with_ttl(
             return Err(errors::has_acl(path));
         }
         let unchanged = expect_unchanged(current.as_ref());
-        let steps = ttl_steps(path.clone(), current.as_ref(), value.clone(), ttl_millis);
+        let checks_acl = needs_new_key(current.as_ref(), ttl_millis)
+            && !lacks_acl_checks(&connection.execute(Op::Status).await?.response);
+        let steps =
+            ttl_steps(path.clone(), current.as_ref(), value.clone(), ttl_millis, checks_acl);
         let remedy = "its time to live cannot change, so leave out ttl";
         let written = write_if(connection, path, unchanged, steps).await;
         if let Some(written) = written.map_err(|error| explain_children(error, remedy))? {

@@ -201,6 +201,13 @@ pub(crate) struct Offer {
     /// The ballot for which the node has created the fence.
     pub(crate) promise: Option<Ballot>,
     pub(crate) room: Option<DataSize>,
+    /// The highest feature level that the node supports.
+    #[serde(default = "feature_level_of_older_releases")]
+    pub(crate) feature_level: u8,
+}
+
+const fn feature_level_of_older_releases() -> u8 {
+    5
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

@@ -6,6 +6,8 @@ use crate::server::server_lines::report::{
     Ballot, DataSize, Offer, Peer, Peers, Position, ServerList, Stage, StoredData,
 };
 use std::collections::BTreeMap;
+use zabkeeper_core::types::Version;
+use zabkeeper_core::zab::SUPPORTED_VERSIONS;
 
 /// The id of each server's directory.
 pub(crate) type Directories = BTreeMap<u32, u64>;
@@ -15,8 +17,10 @@ pub(crate) type Directories = BTreeMap<u32, u64>;
 pub(crate) struct Takeover {
     servers: ServerList,
     offer: Offer,
-    /// The directories of the other voters that the converted data names, and its size.
-    converted: Option<(Directories, DataSize)>,
+    /// The highest feature level that all voters supported in the last step.
+    common_level: Version,
+    /// The directories of the other voters that the converted data names, its level and its size.
+    converted: Option<(Directories, Version, DataSize)>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -49,8 +53,16 @@ impl Takeover {
         stored_promise: Option<Ballot>,
     ) -> Self {
         let promise = stored_promise.filter(|_| has_fence);
-        let offer = Offer { incarnation, data, is_ready: false, promise, room: None };
-        Self { servers, offer, converted: None }
+        let common_level = SUPPORTED_VERSIONS.newest();
+        let feature_level = common_level.get();
+        let offer =
+            Offer { incarnation, data, is_ready: false, promise, room: None, feature_level };
+        Self { servers, offer, common_level, converted: None }
+    }
+
+    /// The feature level for an [`Action::Convert`]. A voter with a lower one could not take part.
+    pub(crate) const fn common_level(&self) -> Version {
+        self.common_level
     }
 
     pub(crate) const fn offer(&self) -> Offer {
@@ -62,7 +74,7 @@ impl Takeover {
     }
 
     pub(crate) fn on_converted(&mut self, voters: Directories, size: DataSize) {
-        self.converted = Some((voters, size));
+        self.converted = Some((voters, self.common_level, size));
     }
 
     pub(crate) const fn on_promised(&mut self, ballot: Ballot) {
@@ -73,6 +85,8 @@ impl Takeover {
         let result = self.collect_offers(peers).and_then(|offers| {
             let ballot = self.choose_ballot(&offers).map_err(Action::Fail)?;
             self.check_promised_server(ballot)?;
+            let levels = offers.values().map(|offer| offer.feature_level);
+            self.common_level = Version::new(levels.fold(self.offer.feature_level, u8::min));
             Ok(self.advance(ballot, &offers))
         });
         self.offer.is_ready = result.is_ok();
@@ -159,7 +173,9 @@ impl Takeover {
         }
         // A voter that has returned with another directory could not take part.
         let voters = others().map(|(id, offer)| (*id, offer.incarnation)).collect();
-        let Some((_, size)) = self.converted.as_ref().filter(|(named, _)| *named == voters) else {
+        let is_current =
+            |(named, level, _): &&(_, _, _)| *named == voters && *level == self.common_level;
+        let Some((_, _, size)) = self.converted.as_ref().filter(is_current) else {
             return Action::Convert(voters);
         };
         if !has_promised(&self.offer) {

@@ -26,7 +26,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::types::ChangeId;
+use zabkeeper_core::types::{ChangeId, VersionRange};
 use zabkeeper_core::zab::{Addresses, Member, Membership};
 
 /// A node that waits for a long time asks less often, but at least at this interval.
@@ -150,11 +150,14 @@ impl Driver<'_> {
                 }
                 (Action::CheckFilesUnchanged, _) => self.files.check_unchanged()?,
                 (Action::CreateFence, _) => self.files.ensure_fence()?,
-                (Action::Convert { voters, members }, Some(node)) => node.unlocked(|config| {
-                    let config = config_with_members(config, servers, &members);
-                    inputs.converted = Some((voters, self.files.convert(&config)?));
-                    Ok(())
-                })?,
+                (Action::Convert { voters, members, level }, Some(node)) => {
+                    node.unlocked(|config| {
+                        let mut config = config_with_members(config, servers, &members);
+                        config.core.versions = VersionRange::upto(level);
+                        inputs.converted = Some((voters, self.files.convert(&config)?));
+                        Ok(())
+                    })?
+                }
                 (Action::FinishConversion, _) => storage::finish_restore(dir)?,
                 (Action::DiscardConversion, Some(node)) => {
                     node.unlocked(|_| Ok(discard_conversion(dir)?))?

@@ -66,6 +66,24 @@ fn nobody_promises_unless_all_voters_have_room_and_are_named_in_the_data() {
 }
 
 #[test]
+fn the_data_gets_the_highest_feature_level_that_all_voters_support() {
+    let mut first = Takeover::new(servers(1, 2), 1, StoredData::Empty, false, None);
+    let current = Offer { is_ready: true, incarnation: 7, ..first.offer() };
+    let mut json = serde_json::to_value(current).unwrap();
+    json.as_object_mut().unwrap().remove("feature_level").unwrap();
+    for (offer, level) in
+        [(current, current.feature_level), (serde_json::from_value(json).unwrap(), 5)]
+    {
+        let report = Some(Report::new(&servers(0, 2), Stage::Offering(offer)));
+        let peers = [(0, Peer { report, failures: Vec::new() })].into();
+        assert_matches!(first.step(&peers), Action::Convert(_));
+        assert_eq!(first.common_level().get(), level);
+        first.on_converted([(0, 7)].into(), DataSize::default());
+        assert_matches!(first.step(&peers), Action::Promise(_));
+    }
+}
+
+#[test]
 fn promise_holds_when_the_line_of_its_server_is_dropped() {
     let promise = Ballot { position: None, server_id: 1, incarnation: 1 };
     let listed = |own_id| {

@@ -25,23 +25,27 @@ pub(crate) enum ArchivePurge {
 }
 
 /// Number of segments in `archived`, counted from the oldest, that need not be kept for followers.
-/// `next` is the segment that follows the last one in `archived`.
+/// `next` is the segment that follows the last one in `archived`. `size_of` measures a segment for
+/// the limits of `retention`.
 pub(crate) fn count_expired_segments(
     archived: &[SegmentInfo],
     next: &SegmentInfo,
     retention: Retention,
     truncations: &Truncations,
+    size_of: fn(&SegmentInfo) -> u64,
 ) -> usize {
-    let mut bytes: u64 = archived.iter().map(|segment| segment.file_bytes).sum();
+    let mut bytes: u64 = archived.iter().map(size_of).sum();
     for (index, segment) in archived.iter().enumerate() {
         let next = archived.get(index + 1).unwrap_or(next);
         let is_pinned = retention.after.is_some_and(|after| next.log_start.txid > after);
-        let is_retained =
-            bytes - segment.file_bytes < retention.bytes || is_pinned && bytes <= retention.most;
+        // The oldest segment counts only with its file, or compression would lower what is kept.
+        let newer_bytes = bytes - size_of(segment);
+        let is_retained = newer_bytes < retention.bytes
+            || is_pinned && newer_bytes + segment.file_bytes <= retention.most;
         if is_retained && next.start_lsn > truncations.start_lsn {
             return index;
         }
-        bytes -= segment.file_bytes;
+        bytes = newer_bytes;
     }
     archived.len()
 }
@@ -98,7 +102,8 @@ fn read_segment_info<F: JournalFs>(
         return None;
     }
     let seal_offset = next.start_lsn.checked_sub(header.start_lsn)?;
-    let seal_bytes = fs.read_part(&name, seal_offset, segment::framed_size(0)).ok()?;
+    let max_seal_bytes = segment::framed_size(segment::MAX_SEAL_PAYLOAD_BYTES);
+    let seal_bytes = fs.read_part(&name, seal_offset, max_seal_bytes).ok()?;
     let seal =
         segment::record_at(&seal_bytes, 0, &SegmentHeader { start_lsn: next.start_lsn, ..header })?;
     let head = segment::record_at(&bytes, HEADER_BYTES, &header)?;
@@ -108,6 +113,7 @@ fn read_segment_info<F: JournalFs>(
     Some(SegmentInfo {
         number,
         file_bytes: header.file_bytes,
+        saved_bytes: seal.payload.first_chunk().copied().map_or(0, u64::from_le_bytes),
         log_start: codec::decode_head(head.payload).ok()?.log_end.at,
         start_lsn: header.start_lsn,
         can_start_recovery: false,

@@ -2,7 +2,7 @@
 
 use super::truncations::Truncations;
 use std::sync::Arc;
-use zabkeeper_core::types::{Epoch, Txid};
+use zabkeeper_core::types::{Epoch, Txid, Version};
 use zabkeeper_core::zab::{
     BootTokens, ContinuityError, EntryBody, EpochPromise, Identity, JournalState, LogBase,
     Membership, Position, Record, ReplayError,
@@ -70,6 +70,16 @@ impl HeadTracker {
     /// The end of the log.
     pub(crate) fn last_position(&self) -> Position {
         self.head.log_end.at
+    }
+
+    /// A feature level that the ensemble has certainly reached. An entry that is only appended does
+    /// not count, because it can still be truncated.
+    pub(crate) fn committed_level(&self) -> Version {
+        let committed = self.head.committed.max(self.head.log_base);
+        let membership = self.memberships.iter().rfind(|(at, _)| *at <= committed);
+        // A node that joins knows the level before it receives the state.
+        let initial_level = self.head.initial_membership.level();
+        membership.map_or(initial_level, |(_, membership)| membership.level().max(initial_level))
     }
 
     /// The protocol's state from which recovery starts if the oldest segment has this head.

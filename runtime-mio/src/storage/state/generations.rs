@@ -81,6 +81,12 @@ impl Generations {
         &self.pacer
     }
 
+    /// Lets the stores that exist now compress the values that they write from now on.
+    pub(crate) fn allow_compression(&mut self) {
+        let incoming = self.incoming.iter_mut().map(|incoming| &mut incoming.store);
+        self.live.iter_mut().chain(incoming).for_each(|store| store.allow_compression());
+    }
+
     /// Frees disk space for a snapshot: discards any earlier snapshot that is not being installed,
     /// and merges the tables of the current state if space is short.
     ///

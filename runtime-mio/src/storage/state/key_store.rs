@@ -65,6 +65,9 @@ pub(crate) trait KeyStore: Send + Sync {
     /// Deletes the generation from the disk.
     fn destroy(self: Box<Self>) -> io::Result<()>;
 
+    /// Lets the store compress the values that it writes from now on, if its format allows that.
+    fn allow_compression(&mut self) {}
+
     /// Frees memory, because a snapshot will probably replace this store. Only checkpoints and
     /// compactions may follow.
     fn release_cache(&mut self) {}

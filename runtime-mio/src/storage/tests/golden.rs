@@ -1,4 +1,4 @@
-//! Tests that the files of a data directory are written and read in the format of release 0.1.0.
+//! Tests that the files of a data directory are written and read in the released formats.
 //!
 //! Each line of `golden.txt` contains the name and the bytes of one structure, such as a segment or
 //! a table. Existing lines never change.
@@ -6,16 +6,21 @@
 //! format of records is tested in `proto`, and that of table contents in `core`.
 
 use super::random::initial_head;
+use crate::recorder::{LogEncoder, Mark};
+use crate::storage::compression::{CompressedCommands, decompress};
 use crate::storage::journal::codec::{decode_head, encode_head, position_from_numbers};
 use crate::storage::journal::segment::{RecordKind, SegmentHeader, record_at, write_frame};
 use crate::storage::journal::segment_head::HeadRecord;
 use crate::storage::journal::truncations::{TruncationPoint, Truncations};
 use crate::storage::state::flush_size::FlushPacer;
 use crate::storage::state::manifest::{Manifest, StateMeta};
-use crate::storage::state::table::{TableMeta, TableReader, TableRecord, TableWriter, table_name};
+use crate::storage::state::table::{
+    TableFormat, TableMeta, TableReader, TableRecord, TableWriter, table_name,
+};
 use std::fs;
 use std::path::Path;
-use zabkeeper_core::types::{Digest, Epoch, Txid};
+use zabkeeper_core::types::{Digest, Epoch, Txid, WallTime};
+use zabkeeper_core::zab::{Entry, EntryBody, Position, Record};
 
 const GOLDEN_HEADER: SegmentHeader = SegmentHeader {
     number: 3,
@@ -35,10 +40,64 @@ const GOLDEN_RECORDS: [(RecordKind, &[u8]); 4] = [
 const GOLDEN_ELEMENTS: [TableRecord<'_>; 3] =
     [(b"a", Some(b"value")), (b"b", None), (b"c\0d", Some(b""))];
 
-/// A segment with a record of each kind.
-fn golden_segment() -> Vec<u8> {
+/// The records of feature level 6.
+const LEVEL_6_RECORDS: [(RecordKind, &[u8]); 3] = [
+    (RecordKind::Fence, b""),
+    (RecordKind::Compressed, b"a compressed record"),
+    (RecordKind::Seal, &[1, 2, 3, 0, 0, 0, 0, 0]),
+];
+
+const ORIGINAL_VALUE: [u8; 8192] = [b'v'; 8192];
+
+/// One encoding of [`ORIGINAL_VALUE`]. It is written by hand, because a compressor may choose others.
+fn compressed_value() -> Vec<u8> {
+    let length = 8192_u32.to_le_bytes();
+    let literal_and_match = [&[0x1f, b'v', 1, 0][..], &[0xff; 32], &[7]].concat();
+    [&length[..], &literal_and_match, b"\x50vvvvv"].concat()
+}
+
+/// A small command, and then one with `command`.
+fn golden_entries(command: &[u8]) -> Vec<Entry> {
+    let entry = |last, counter, command: &[u8]| {
+        let txid = Txid::new(Epoch::new(1), counter).expect("a txid");
+        Entry::new(last, txid, WallTime::from_millis(2), None, EntryBody::Command(command.into()))
+    };
+    let first = entry(Position::ZERO, 1, b"small");
+    let mut second = entry(first.position(), 2, &ORIGINAL_VALUE);
+    second.body = EntryBody::Command(command.into());
+    vec![first, second]
+}
+
+/// The payload of a record of the kind [`RecordKind::Compressed`], and its block in a history.
+fn compressed_record_and_batch() -> [Vec<u8>; 2] {
+    let mut by_hand = vec![1, 0, 0, 0, 1, 0, 0, 0];
+    let stored = Record::append(golden_entries(&compressed_value()));
+    zabkeeper_proto::record::encode(&stored, &mut by_hand);
+    let (record, compressed) = CompressedCommands::decode_record(&by_hand).unwrap();
+    let entries = golden_entries(&ORIGINAL_VALUE);
+    assert_eq!(record, Record::append(entries.clone()));
+    let mut encoded = Vec::new();
+    compressed.encode_record(entries.clone(), Txid::ZERO, &mut encoded);
+    assert_eq!(encoded, by_hand);
+    let position = entries[1].position();
+    let mark = Mark { position, time: position.time, digest: None };
+    [encoded, LogEncoder::default().encode_compressed_batch(entries, &compressed, &mark)]
+}
+
+fn write_compressed_table(dir: &Path) -> TableMeta {
+    let mut writer =
+        TableWriter::create(dir, 13, TableFormat::Compressed, &FlushPacer::default()).unwrap();
+    writer.push_compressed(b"A", &compressed_value());
+    for element in GOLDEN_ELEMENTS {
+        writer.push(element);
+    }
+    writer.write().unwrap();
+    writer.finish().unwrap()
+}
+
+fn golden_segment(records: &[(RecordKind, &[u8])]) -> Vec<u8> {
     let mut bytes = GOLDEN_HEADER.encode().to_vec();
-    for (kind, payload) in GOLDEN_RECORDS {
+    for &(kind, payload) in records {
         let lsn = GOLDEN_HEADER.start_lsn + bytes.len() as u64;
         write_frame(GOLDEN_HEADER.checksum_seed(), kind, lsn, 4096, payload, &mut bytes);
     }
@@ -61,7 +120,8 @@ fn golden_head() -> HeadRecord {
 }
 
 fn write_golden_table(dir: &Path) -> TableMeta {
-    let mut writer = TableWriter::create(dir, 12, &FlushPacer::default()).unwrap();
+    let mut writer =
+        TableWriter::create(dir, 12, TableFormat::Plain, &FlushPacer::default()).unwrap();
     for element in GOLDEN_ELEMENTS {
         writer.push(element);
     }
@@ -88,11 +148,17 @@ fn from_hex(hex: &str) -> Vec<u8> {
 fn data_dir_files_match_golden_bytes() {
     let dir = tempfile::tempdir().unwrap();
     let table_meta = write_golden_table(dir.path());
+    let compressed_table_meta = write_compressed_table(dir.path());
+    let [compressed_record, compressed_batch] = compressed_record_and_batch();
     let structures = [
-        ("segment", golden_segment()),
+        ("segment", golden_segment(&GOLDEN_RECORDS)),
         ("head", encode_head(&golden_head())),
         ("table", fs::read(dir.path().join(table_name(12))).unwrap()),
         ("catalogue", golden_manifest(table_meta).encode()),
+        ("segment-of-level-6", golden_segment(&LEVEL_6_RECORDS)),
+        ("compressed-record", compressed_record),
+        ("compressed-batch", compressed_batch),
+        ("compressed-table", fs::read(dir.path().join(table_name(13))).unwrap()),
     ];
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/src/storage/tests/golden.txt");
     let mut text = fs::read_to_string(file).unwrap_or_default();
@@ -111,11 +177,15 @@ fn data_dir_files_match_golden_bytes() {
     let [segment, head_bytes, table_bytes, manifest_bytes] =
         [0, 1, 2, 3].map(|index| from_hex(golden[index].1));
     assert_eq!(SegmentHeader::decode(&segment), Ok(GOLDEN_HEADER));
-    let mut offset = GOLDEN_HEADER.encode().len();
-    for (kind, payload) in GOLDEN_RECORDS {
-        let record = record_at(&segment, offset, &GOLDEN_HEADER).expect("a record");
-        assert_eq!((record.kind, record.payload, record.flushed_lsn), (kind, payload, 4096));
-        offset += record.framed_bytes;
+    for (segment, records) in
+        [(segment, &GOLDEN_RECORDS[..]), (from_hex(golden[4].1), &LEVEL_6_RECORDS)]
+    {
+        let mut offset = GOLDEN_HEADER.encode().len();
+        for &(kind, payload) in records {
+            let record = record_at(&segment, offset, &GOLDEN_HEADER).expect("a record");
+            assert_eq!((record.kind, record.payload, record.flushed_lsn), (kind, payload, 4096));
+            offset += record.framed_bytes;
+        }
     }
     assert_eq!(decode_head(&head_bytes).unwrap(), golden_head());
     fs::write(dir.path().join(table_name(12)), table_bytes).unwrap();
@@ -123,6 +193,15 @@ fn data_dir_files_match_golden_bytes() {
     for element in GOLDEN_ELEMENTS {
         reader.advance().unwrap();
         assert_eq!(reader.record(), Some(element));
+    }
+    let mut reader = TableReader::open(dir.path(), compressed_table_meta).unwrap();
+    reader.advance().unwrap();
+    let (key, value) = reader.record().unwrap();
+    assert!(key == b"A" && reader.is_compressed());
+    assert_eq!(decompress(value.unwrap()).unwrap().as_slice(), ORIGINAL_VALUE);
+    for element in GOLDEN_ELEMENTS {
+        reader.advance().unwrap();
+        assert_eq!((reader.record(), reader.is_compressed()), (Some(element), false));
     }
     let decoded = Manifest::decode(&manifest_bytes, dir.path(), "dir").unwrap();
     assert_eq!(decoded, golden_manifest(table_meta));

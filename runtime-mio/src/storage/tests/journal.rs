@@ -7,9 +7,9 @@ use crate::storage::dir::reserve::{self, DiskReservePurpose};
 use crate::storage::dir::retry::RetryScope;
 use crate::storage::error::OpenError;
 use crate::storage::journal::file_names::{is_spare_segment_name, segment_name};
+use crate::storage::journal::recovery;
 use crate::storage::journal::segment::{self, HEADER_BYTES, RecordKind, SegmentHeader};
 use crate::storage::journal::writer::{Journal, JournalOptions};
-use crate::storage::journal::{codec, recovery};
 use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
@@ -22,25 +22,36 @@ use zabkeeper_core::zab::{JournalState, Record, Retention};
 struct JournalTestConfig {
     options: JournalOptions,
     large_command_bytes: usize,
+    allows_compression: bool,
 }
 
 /// A journal whose segments consist of a single block.
 const ONE_BLOCK_SEGMENTS: JournalTestConfig = JournalTestConfig {
     options: JournalOptions { segment_bytes: 4 << 10 },
     large_command_bytes: 120,
+    allows_compression: false,
 };
 /// A journal whose large records span several blocks.
 const MULTI_BLOCK_RECORDS: JournalTestConfig = JournalTestConfig {
     options: JournalOptions { segment_bytes: 20 << 10 },
     large_command_bytes: 7_000,
+    allows_compression: false,
 };
 /// A journal whose large records exceed the size of a segment and the maximum size of one write.
 const OVERSIZED_RECORDS: JournalTestConfig =
     JournalTestConfig { large_command_bytes: 300_000, ..MULTI_BLOCK_RECORDS };
+/// A journal whose large records are compressed to about a block.
+const COMPRESSED_RECORDS: JournalTestConfig = JournalTestConfig {
+    large_command_bytes: 600_000,
+    allows_compression: true,
+    ..MULTI_BLOCK_RECORDS
+};
 
 fn new_journal_fs(shape: JournalTestConfig) -> CrashFs {
     let fs = CrashFs::default();
-    Journal::initialise(&fs, Path::new("d"), shape.options, &random::initial_head(), 99).unwrap();
+    let head =
+        if shape.allows_compression { random::compressing_head() } else { random::initial_head() };
+    Journal::initialise(&fs, Path::new("d"), shape.options, &head, 99).unwrap();
     fs.take_history();
     fs
 }
@@ -98,14 +109,18 @@ fn a_power_cut_at_any_moment_keeps_all_flushed_records() {
     let mut power_cuts = 0;
     let mut lossy_cuts = 0;
     let mut recycled = 0;
-    for seed in 0..48 {
+    for seed in 0..54 {
         let mut rng = Rng::new(seed);
-        let shape = [
-            ONE_BLOCK_SEGMENTS,
-            ONE_BLOCK_SEGMENTS,
-            MULTI_BLOCK_RECORDS,
-            if seed < 12 { OVERSIZED_RECORDS } else { MULTI_BLOCK_RECORDS },
-        ][seed as usize % 4];
+        let shape = if seed >= 48 {
+            COMPRESSED_RECORDS
+        } else {
+            [
+                ONE_BLOCK_SEGMENTS,
+                ONE_BLOCK_SEGMENTS,
+                MULTI_BLOCK_RECORDS,
+                if seed < 12 { OVERSIZED_RECORDS } else { MULTI_BLOCK_RECORDS },
+            ][seed as usize % 4]
+        };
         let mut fs = new_journal_fs(shape);
         for _boot in 0..6 {
             let mut writer = TestJournal::new(fs, shape);
@@ -165,9 +180,13 @@ fn a_power_cut_at_any_moment_keeps_all_flushed_records() {
 
 #[test]
 fn power_cut_during_recovery_loses_nothing() {
-    for seed in 100..160 {
+    for seed in 100..166 {
         let mut rng = Rng::new(seed);
-        let shape = if seed % 2 == 0 { ONE_BLOCK_SEGMENTS } else { MULTI_BLOCK_RECORDS };
+        let shape = match seed {
+            160.. => COMPRESSED_RECORDS,
+            _ if seed % 2 == 0 => ONE_BLOCK_SEGMENTS,
+            _ => MULTI_BLOCK_RECORDS,
+        };
         let mut writer = TestJournal::new(new_journal_fs(shape), shape);
         for _ in 0..60 {
             writer.append_random(&mut rng);
@@ -255,7 +274,7 @@ fn unknown_record_is_reported_as_unsupported() {
     // its own, it is a record of an unknown kind. At the end of a record, it is an unknown field.
     let field = [0xc2, 0x3e, 0x01, b'x'];
     let mut extended_record = Vec::new();
-    codec::encode_record(&Record::Enter(Epoch::new(1)), &mut extended_record);
+    zabkeeper_proto::record::encode(&Record::Enter(Epoch::new(1)), &mut extended_record);
     extended_record.extend(field);
     for (kind, payload) in [
         (RecordKind::Record, &field[..]),

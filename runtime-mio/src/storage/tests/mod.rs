@@ -4,6 +4,7 @@
 mod archive;
 mod barrier;
 mod compaction;
+mod compression;
 mod crash_fs;
 mod golden;
 mod journal;

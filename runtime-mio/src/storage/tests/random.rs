@@ -8,8 +8,8 @@ use zabkeeper_core::types::{
     BootToken, ClusterId, Digest, Epoch, Incarnation, NodeId, Rng, Txid, WallTime,
 };
 use zabkeeper_core::zab::{
-    BootTokens, Entry, EntryBody, EpochPromise, Identity, JournalState, LogBase, Member,
-    Membership, Position, Record,
+    BootTokens, COMPRESSION_FEATURE_LEVEL, Entry, EntryBody, EpochPromise, Identity, JournalState,
+    LogBase, Member, Membership, Position, Record,
 };
 
 pub(crate) fn membership(version: Txid) -> Arc<Membership> {
@@ -47,6 +47,13 @@ pub(crate) fn initial_head() -> HeadRecord {
         truncations: Truncations::default(),
         log_end: LogBase { at: Position::ZERO, membership: initial },
     }
+}
+
+/// The head of a node that has joined an ensemble whose feature level allows compression.
+pub(crate) fn compressing_head() -> HeadRecord {
+    let joined = (*membership(Txid::first(Epoch::new(1)))).clone();
+    let initial_membership = Arc::new(joined.with_level(COMPRESSION_FEATURE_LEVEL));
+    HeadRecord { initial_membership, ..initial_head() }
 }
 
 /// Creates a random record that is valid for the protocol state `state`. Most commands are short,

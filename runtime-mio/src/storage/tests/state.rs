@@ -1,6 +1,7 @@
 //! Tests that the state stays intact if the process is killed during checkpoints, compactions or
 //! snapshots, and that damaged or swapped files are never accepted.
 
+use super::compression::noise;
 use crate::storage::StateIter;
 use crate::storage::error::OpenError;
 use crate::storage::state::flush_size::FlushPacer;
@@ -9,7 +10,7 @@ use crate::storage::state::key_store::KeyStore;
 use crate::storage::state::manifest::generation_name;
 use crate::storage::state::merge_iter::MergeIter;
 use crate::storage::state::store::StateStore;
-use crate::storage::state::table::{TableMeta, TableWriter, table_name};
+use crate::storage::state::table::{TableFormat, TableMeta, TableWriter, table_name};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::fs;
@@ -55,6 +56,47 @@ fn compaction_survives_a_kill_at_every_step() {
     }
     assert!(steps > 3, "{steps} steps");
     assert_eq!(table_names(dir.path()).len(), 3);
+}
+
+#[test]
+fn compactions_mix_both_formats_and_survive_a_kill_at_every_step() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut generations, mut model) = new_generations(dir.path());
+    let formats = || -> Vec<u8> {
+        let read = |name| fs::read(dir.path().join(generation_name(0)).join(name)).unwrap();
+        table_names(dir.path()).into_iter().map(|name| read(name)[8]).collect()
+    };
+    for n in 1..=9 {
+        if n == 5 {
+            generations.allow_compression();
+        }
+        let value = |k| if k % 2 == 0 { vec![n as u8; 30_000] } else { noise(30_000, k + n) };
+        let changes = (0..20).map(|k| (key(k * n % 90), (k % 7 != n).then(|| value(k))));
+        write_checkpoint(&mut generations, &mut model, n, changes.collect());
+    }
+    assert_eq!(formats(), [1, 1, 1, 1, 2, 2, 2, 2, 2]);
+    while generations.compact_step().unwrap() {
+        assert_state_after_kill(dir.path(), 9, &model);
+    }
+    assert_eq!(formats(), [2]);
+    assert_state_after_kill(dir.path(), 9, &model);
+}
+
+#[test]
+fn an_invalid_compressed_value_is_corruption_even_with_a_valid_checksum() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut writer =
+        TableWriter::create(dir.path(), 7, TableFormat::Compressed, &FlushPacer::default())
+            .unwrap();
+    writer.push_compressed(b"a", b"not LZ4");
+    writer.push((b"b", Some(b"1")));
+    writer.write().unwrap();
+    let tables = [writer.finish().unwrap()];
+    let mut items = StateIter::new(MergeIter::open(dir.path(), &tables).unwrap());
+    for _ in 0..2 {
+        let message = items.next_element().unwrap_err().to_string();
+        assert!(message.contains("cannot be decompressed"), "{message}");
+    }
 }
 
 #[test]
@@ -442,7 +484,8 @@ pub(super) fn collect_elements(mut items: StateIter) -> Result<StateModel, Strin
 /// Creates a table. `push` adds its elements.
 fn write_table(push: impl FnOnce(&mut TableWriter)) -> (tempfile::TempDir, TableMeta) {
     let dir = tempfile::tempdir().unwrap();
-    let mut writer = TableWriter::create(dir.path(), 7, &FlushPacer::default()).unwrap();
+    let mut writer =
+        TableWriter::create(dir.path(), 7, TableFormat::Plain, &FlushPacer::default()).unwrap();
     push(&mut writer);
     writer.write().unwrap();
     let table = writer.finish().unwrap();

@@ -8,7 +8,7 @@ use super::support::{
 use crate::cli_support::wait_until;
 use crate::incidents::fixtures::ensemble;
 use crate::security::expect_success;
-use crate::support::{TestNode, key};
+use crate::support::{TestNode, filler, key};
 use serde_json::json;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -71,7 +71,7 @@ fn damage_file(suffix: &str, index: usize, damage: Damage, is_stopped: bool) {
     let node = &mut ensemble[0];
     record(node, "first", "1");
     begin_next_pair(node);
-    record(node, "second", &"2".repeat(10_000));
+    record(node, "second", &filler(2, 10_000));
     if is_stopped {
         node.stop();
     }
@@ -81,7 +81,7 @@ fn damage_file(suffix: &str, index: usize, damage: Damage, is_stopped: bool) {
     }
     assert_records_again(node);
     assert_eq!(node.succeed(&["get", "first"]), "1\n");
-    assert_eq!(node.succeed(&["get", "second", "--no-newline"]), "2".repeat(10_000));
+    assert_eq!(node.succeed(&["get", "second", "--no-newline"]), filler(2, 10_000));
 }
 
 fn damage_each_file(is_stopped: bool) {
@@ -118,7 +118,7 @@ fn copying_a_saved_history_back_loses_neither_writes_nor_their_history() {
     let mut client = ensemble.client();
     let node = &mut ensemble[0];
     for number in 0..20 {
-        client.set(&key("large"), vec![number; 500_000].into()).unwrap();
+        client.set(&key("large"), filler(number, 500_000).into_bytes().into()).unwrap();
     }
     wait_until_recorded(node);
     assert_eq!(node.newest_segment().metadata().unwrap().nlink(), 1);

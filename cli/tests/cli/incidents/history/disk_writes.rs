@@ -3,7 +3,7 @@
 
 use super::support::{record, recording_ensemble};
 use crate::cli_support::wait_until;
-use crate::support::{TestNode, key};
+use crate::support::{TestNode, filler, key};
 use std::ops::Range;
 use zabkeeper_client::Operations;
 
@@ -21,7 +21,7 @@ fn large_values_are_written_little_more_than_twice_and_survive_a_crash() {
     let mut ensemble = recording_ensemble();
     let mut client = ensemble.client();
     let node = &mut ensemble[0];
-    let value = |number: usize| format!("{number:04}").repeat(VALUE_BYTES / 4);
+    let value = |number: usize| filler(number, VALUE_BYTES);
     let mut write = |numbers: Range<usize>| {
         for number in numbers {
             let name = format!("key{}", number % KEY_COUNT);
@@ -49,7 +49,7 @@ fn a_history_that_keeps_up_does_not_read_the_journal_back() {
     let node = &ensemble[0];
     record(node, "app", "small");
     let before = io_counter(node, "rchar: ");
-    let value = "x".repeat(VALUE_BYTES);
+    let value = filler(0, VALUE_BYTES);
     for _ in 0..20 {
         record(node, "app", &value);
     }

@@ -7,7 +7,7 @@ use super::support::{
 use crate::cli_support::{TestProcess, wait_until, wrap_command};
 use crate::incidents::fixtures::{ensemble, save_backup};
 use crate::security::{expect_failure, path_str};
-use crate::support::{Port, TestEnsemble, TestNode, key};
+use crate::support::{Port, TestEnsemble, TestNode, filler, key};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::json;
 use std::fs::{self, File};
@@ -48,7 +48,9 @@ fn lose_a_write(ensemble: &mut TestEnsemble) -> usize {
 fn write_and_sample(ensemble: &TestEnsemble, writes: u8, value_bytes: usize) -> Vec<Status> {
     let mut client = ensemble.client_of(&[ensemble.leader()]);
     let write = |number| {
-        client.set(&key("app"), vec![number; value_bytes].into()).unwrap();
+        client
+            .set(&key("app"), filler(usize::from(number), value_bytes).into_bytes().into())
+            .unwrap();
         client.status().unwrap()
     };
     (0..writes).map(write).collect()

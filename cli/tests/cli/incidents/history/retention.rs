@@ -7,7 +7,7 @@ use super::support::{
 use crate::cli_support::wait_until;
 use crate::incidents::fixtures::ensemble;
 use crate::security::expect_failure;
-use crate::support::key;
+use crate::support::{filler, key};
 use serde_json::json;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -29,7 +29,7 @@ fn the_directory_never_exceeds_its_size_and_keeps_the_latest_changes() {
     let ensemble = ensemble(1, json!({"History": {"Bytes": MAX_BYTES}}));
     let node = &ensemble[0];
     let first = wait_until_recorded(node);
-    let value = |number: usize| format!("{number:02}").repeat(50_000);
+    let value = |number: usize| filler(number, 100_000);
     let revisions: Vec<_> = std::thread::scope(|scope| {
         let dir = history_dir(node);
         let (_writing, done) = channel::<()>();
@@ -54,7 +54,8 @@ fn recording_pauses_while_the_data_is_too_large_and_then_catches_up() {
     let ensemble = ensemble(1, json!({"History": {"Bytes": MAX_BYTES}}));
     let node = &ensemble[0];
     wait_until_recorded(node);
-    let written = ensemble.client().set(&key("large"), vec![b'x'; 300_000].into()).unwrap();
+    let written =
+        ensemble.client().set(&key("large"), filler(0, 300_000).into_bytes().into()).unwrap();
     let warning = "raise History.Bytes to more than 120";
     node.wait_for_log(&[warning]);
     wait_until("the console warns", || node.http().get("/v1/history").text().contains(warning));

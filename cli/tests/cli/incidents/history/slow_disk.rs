@@ -3,7 +3,7 @@
 use super::support::{files, history_dir, record, value_at, wait_until_recorded};
 use crate::cli_support::{TestProcess, wait_until};
 use crate::incidents::fixtures::ensemble;
-use crate::support::{SLOW_JOURNAL, TestEnsemble, key};
+use crate::support::{SLOW_JOURNAL, TestEnsemble, filler, key};
 use serde_json::json;
 use std::fs;
 use std::time::Duration;
@@ -64,7 +64,7 @@ fn a_new_segment_may_take_longer_than_the_disk_timeout_but_a_single_write_may_no
     let ensemble = ensemble_with_slow_journal(1, 7_900);
     let node = &ensemble[0];
     let mut client = ensemble.client_with_timeout(&[0], Duration::from_secs(60));
-    let mut write = || client.set(&key("large"), vec![7; 1_000_000].into()).unwrap();
+    let mut write = || client.set(&key("large"), filler(7, 1_000_000).into_bytes().into()).unwrap();
     for _ in 0..8 {
         write();
     }

@@ -4,7 +4,7 @@ use crate::cli_support::{run_with_input, to_run_output, wait_until};
 use crate::incidents::fixtures::{ensemble, restored_ensemble, save_backup, zookeeper_client};
 use crate::incidents::history::support::{run_on, wait_until_recorded};
 use crate::security::{expect_failure, expect_success, path_str};
-use crate::support::{Port, TestEnsemble, key};
+use crate::support::{Port, TestEnsemble, filler, key};
 use crate::zookeeper_client::ZkClient;
 use serde_json::json;
 use std::time::Duration;
@@ -41,7 +41,7 @@ fn wait_until_all_have_recorded(ensemble: &TestEnsemble) -> String {
 fn return_with_full_copy(ensemble: &mut TestEnsemble, follower: usize) {
     let mut client = ensemble.client_of(&[ensemble.leader()]);
     for number in 0..30 {
-        client.set(&key("filler"), vec![number; 1 << 20].into()).unwrap();
+        client.set(&key("filler"), filler(number, 1 << 20).into_bytes().into()).unwrap();
     }
     ensemble.restart(follower);
     let dir = ensemble[follower].data_dir().join("history");

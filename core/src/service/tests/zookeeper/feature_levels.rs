@@ -1,7 +1,7 @@
-//! Large values and derived passwords reach the log only at their feature level.
+//! Large values, derived passwords and checks of ACLs reach the log only at their feature level.
 
 use super::*;
-use crate::api::{MAX_LARGE_VALUE_BYTES, ParentPolicy, Step};
+use crate::api::{MAX_LARGE_VALUE_BYTES, ParentPolicy, Step, Txn};
 use crate::replica::application::Application;
 use crate::store::MAX_VALUE_BYTES;
 use crate::types::Version;
@@ -39,6 +39,20 @@ fn password_is_derived_only_for_a_new_session_with_the_setting_and_the_level() {
         harness.transport.store.set_feature_level(Version::new(5));
         harness.deliver_result_to_all(&requests, &session_reply());
         assert_eq!(harness.packets(conn)[0].starts_with("ConnectedWithPassword"), is_derived);
+    }
+}
+
+#[test]
+fn a_check_of_an_acl_is_logged_only_from_level_6() {
+    let steps = vec![Step::CheckNoAcl(path("a"))];
+    let in_then = Txn { then: steps.clone(), ..Txn::default() };
+    for txn in [in_then, Txn { otherwise: steps, ..Txn::default() }] {
+        for (level, logged_count) in [(5, 0), (6, 1)] {
+            let mut harness = harness_at_level(level);
+            let conn = harness.connect();
+            harness.send(conn, 1, Op::Write(Command::Txn(txn.clone())));
+            assert_eq!(harness.read_all().len(), logged_count);
+        }
     }
 }
 

@@ -89,6 +89,7 @@ fn step() -> BoxedStrategy<Step> {
     prop_oneof![
         check().prop_map(Step::Check),
         any_path().prop_map(Step::Get),
+        any_path().prop_map(Step::CheckNoAcl),
         creation().prop_map(|(path, value, parents, mode)| Step::Add {
             path,
             value,

@@ -32,7 +32,7 @@ trait Operation {
 operations! {
     Command: Add Set Delete Clear Txn DeleteExpired Session Sequenced ZooKeeper Expiry Access AsCaller
         WithCredential Undelete;
-    Step: Check Get Add AddSequential Set Delete;
+    Step: Check CheckNoAcl Get Add AddSequential Set Delete;
     SessionCommand: Open Attach End Claim;
     ZkCommand: Open Resume Write OpenWithDerivedPassword;
     ZkOp: Create Delete SetData SetAcl Check Fail;

@@ -112,7 +112,7 @@ impl World {
                     inputs.scanned = Some(position.map_or(StoredData::Empty, StoredData::Complete));
                 }
                 Action::CreateFence => disk.has_fence = true,
-                Action::Convert { voters, mut members } => {
+                Action::Convert { voters, mut members, .. } => {
                     members.retain(|_, _| bug != Some(FounderVotesAlone));
                     let config = initial_config(servers, &members);
                     process.converted =
