@@ -38,7 +38,8 @@ pub(crate) fn count_expired_segments(
     for (index, segment) in archived.iter().enumerate() {
         let next = archived.get(index + 1).unwrap_or(next);
         let is_pinned = retention.after.is_some_and(|after| next.log_start.txid > after);
-        // The oldest segment counts only with its file, or compression would lower what is kept.
+        // A compressed segment can stand for 64 MiB. If all of them counted, dropping it would
+        // leave a follower far less log than `most`. So the oldest counts only with its file.
         let newer_bytes = bytes - size_of(segment);
         let is_retained = newer_bytes < retention.bytes
             || is_pinned && newer_bytes + segment.file_bytes <= retention.most;
