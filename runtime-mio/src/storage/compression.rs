@@ -146,23 +146,23 @@ impl CompressedCommands {
     /// # Errors
     /// Returns an error if the bytes are not a compressed record.
     pub fn decode_record(bytes: &[u8]) -> Result<(Record, Self), DecodeError> {
-        const INVALID: DecodeError = DecodeError::Invalid("compressed entries");
-        let (count, rest) = bytes.split_first_chunk().ok_or(INVALID)?;
+        const INVALID_RECORD: DecodeError = DecodeError::Invalid("compressed entries");
+        let (count, rest) = bytes.split_first_chunk().ok_or(INVALID_RECORD)?;
         let index_bytes = (u32::from_le_bytes(*count) as usize).saturating_mul(4);
-        let (indexes, rest) = rest.split_at_checked(index_bytes).ok_or(INVALID)?;
+        let (indexes, rest) = rest.split_at_checked(index_bytes).ok_or(INVALID_RECORD)?;
         let indexes = indexes.as_chunks().0.iter().map(|index| u32::from_le_bytes(*index) as usize);
         let mut record = record::decode(rest)?;
-        let Record::Append { entries, .. } = &mut record else { return Err(INVALID) };
+        let Record::Append { entries, .. } = &mut record else { return Err(INVALID_RECORD) };
         // A repeated index would decompress a command twice, and multiply its growth.
         if !indexes.clone().is_sorted_by(|a, b| a < b) {
-            return Err(INVALID);
+            return Err(INVALID_RECORD);
         }
         let mut commands = Vec::new();
         for index in indexes {
-            let entry = entries.get_mut(index).ok_or(INVALID)?;
+            let entry = entries.get_mut(index).ok_or(INVALID_RECORD)?;
             let position = entry.position();
-            let EntryBody::Command(command) = &mut entry.body else { return Err(INVALID) };
-            let original = decompress(command).ok_or(INVALID)?;
+            let EntryBody::Command(command) = &mut entry.body else { return Err(INVALID_RECORD) };
+            let original = decompress(command).ok_or(INVALID_RECORD)?;
             let stored = std::mem::replace(command, original);
             commands.push(CompressedCommand::new(position, command, stored));
         }

@@ -88,8 +88,8 @@ pub(crate) struct LoadArgs {
           value_parser = clap::value_parser!(u32).range(0..=1_048_576))]
     pub(crate) value_size: u32,
     /// What the values consist of. Nodes store large text in compressed form
-    #[arg(long, value_enum, default_value_t = Values::Random)]
-    pub(crate) values: Values,
+    #[arg(long, value_enum, default_value_t = ValueKind::Random)]
+    pub(crate) values: ValueKind,
     /// Duration of the measurement
     #[arg(long, short, value_name = "TIME", default_value = "10s",
           value_parser = duration::parse_timeout)]
@@ -219,7 +219,7 @@ pub(crate) enum TargetNodes {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Values {
+pub(crate) enum ValueKind {
     /// Bytes that cannot be compressed
     Random,
     /// Pieces of JSON like Solr's state.json

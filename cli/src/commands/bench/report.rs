@@ -1,6 +1,6 @@
 //! Output of the results: a table for people, or JSON.
 
-use super::args::{LoadArgs, LoadKind, TargetNodes, Values, value_name};
+use super::args::{LoadArgs, LoadKind, TargetNodes, ValueKind, value_name};
 use crate::output::{pluralize, print_table};
 use serde_json::Value;
 use std::io::{self, Write};
@@ -30,7 +30,7 @@ pub(super) fn print_measurements(
         LoadKind::Mixed => format!(" ({} of them writes)", load.write_share),
         _ => String::new(),
     };
-    let content = if load.values == Values::Json { " of JSON" } else { "" };
+    let content = if load.values == ValueKind::Json { " of JSON" } else { "" };
     writeln!(
         out,
         "Load: {}{write_share}, {} of {}{content}, connections to {}, {} outstanding each.",

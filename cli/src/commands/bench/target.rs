@@ -1,6 +1,6 @@
 //! Connects the load generator to the measured ensemble.
 
-use super::args::{LoadArgs, LoadKind, Values};
+use super::args::{LoadArgs, LoadKind, ValueKind};
 use super::local::LocalEnsemble;
 use crate::exit::{Failure, INCOMPATIBLE, NOT_EXECUTED, OTHER_FAILURE};
 use crate::output::{pluralize, print_stderr};
@@ -112,8 +112,8 @@ impl BenchTarget<'_> {
             keys: KeySpace::Flat { key_count: load.keys },
             value_bytes: load.value_size,
             value_content: match load.values {
-                Values::Random => ValueContent::Random,
-                Values::Json => ValueContent::Json,
+                ValueKind::Random => ValueContent::Random,
+                ValueKind::Json => ValueContent::Json,
             },
             read_mode: match load.load {
                 LoadKind::LocalRead => ReadMode::Local,

@@ -25,28 +25,30 @@ pub(crate) enum ArchivePurge {
 }
 
 /// Number of segments in `archived`, counted from the oldest, that need not be kept for followers.
-/// `next` is the segment that follows the last one in `archived`. `size_of` measures a segment for
-/// the limits of `retention`.
+/// `next` is the segment that follows the last one in `archived`.
+///
+/// [`Retention::most`] protects the disk, so it counts the files. [`Retention::bytes`] keeps the log
+/// cheaper than a full copy, so it counts the original bytes, which followers receive.
 pub(crate) fn count_expired_segments(
     archived: &[SegmentInfo],
     next: &SegmentInfo,
     retention: Retention,
     truncations: &Truncations,
-    size_of: fn(&SegmentInfo) -> u64,
 ) -> usize {
-    let mut bytes: u64 = archived.iter().map(size_of).sum();
+    let mut file_bytes: u64 = archived.iter().map(|segment| segment.file_bytes).sum();
+    let mut newer_bytes: u64 = archived.iter().map(SegmentInfo::original_bytes).sum();
     for (index, segment) in archived.iter().enumerate() {
         let next = archived.get(index + 1).unwrap_or(next);
+        newer_bytes -= segment.original_bytes();
         let is_pinned = retention.after.is_some_and(|after| next.log_start.txid > after);
-        // A compressed segment can stand for 64 MiB. If all of them counted, dropping it would
-        // leave a follower far less log than `most`. So the oldest counts only with its file.
-        let newer_bytes = bytes - size_of(segment);
-        let is_retained = newer_bytes < retention.bytes
-            || is_pinned && newer_bytes + segment.file_bytes <= retention.most;
+        // The oldest segment may pass the limit. But the limit is a third of the state, and one
+        // compressed segment can stand for more than all of it.
+        let is_cheap = newer_bytes < retention.bytes && segment.saved_bytes / 2 <= retention.bytes;
+        let is_retained = is_cheap || (is_pinned && file_bytes <= retention.most);
         if is_retained && next.start_lsn > truncations.start_lsn {
             return index;
         }
-        bytes = newer_bytes;
+        file_bytes -= segment.file_bytes;
     }
     archived.len()
 }

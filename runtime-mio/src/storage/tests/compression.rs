@@ -168,15 +168,16 @@ fn segments_and_the_archive_are_bounded_by_original_bytes_even_after_restarts() 
     write(&mut journal, &Record::Prune(base));
     let mut journal = reopen(&journal.fs);
     assert_eq!(journal.archived.len(), 3);
-    let keep = |bytes| Retention { after: Some(Txid::ZERO), most: bytes, bytes: 0 };
-    // The history only has a limit for its disk space.
-    journal.history_hold.set(Some(keep(3 * MIB)));
-    journal.set_retention(keep(100 * MIB));
-    journal.release_held_segments(usize::MAX).unwrap();
-    assert_eq!(journal.archived.len(), 3);
-    journal.history_hold.set(None);
-    journal.release_held_segments(usize::MAX).unwrap();
-    assert_eq!(journal.archived.len(), 2);
+    let mut count_kept = |most, bytes| {
+        journal.set_retention(Retention { after: Some(Txid::ZERO), most, bytes });
+        journal.holds_segments_for_history = true;
+        journal.release_held_segments(usize::MAX).unwrap();
+        journal.archived.len()
+    };
+    // A connected follower is only limited by the disk's space.
+    assert_eq!(count_kept(3 * MIB, 0), 3);
+    assert_eq!(count_kept(2 * MIB, 130 * MIB), 3);
+    assert_eq!(count_kept(0, 100 * MIB), 2);
 
     let mut reader = LogReader::new(journal.fs.clone(), journal.segment_map.clone());
     let mut read = |entry: &Entry| {
@@ -184,6 +185,14 @@ fn segments_and_the_archive_are_bounded_by_original_bytes_even_after_restarts() 
     };
     assert!(read(&entries[15]).is_empty());
     assert!(read(&entries[16]) == entries[16..17]);
+
+    // One segment stands for 64 MiB, which is more than a full copy of three times 16 MiB.
+    for (bytes, count) in [(40 * MIB, 1), (16 * MIB, 0)] {
+        journal.set_retention(Retention { after: None, most: 0, bytes });
+        journal.holds_segments_for_history = true;
+        journal.release_held_segments(usize::MAX).unwrap();
+        assert_eq!(journal.archived.len(), count);
+    }
 }
 
 #[test]
