@@ -1,7 +1,7 @@
 //! The text of ZooKeeper's ACLs.
 
 use crate::output::{self, permission_letters};
-use zabkeeper_core::api::{Acl, AclEntry, AclScheme};
+use zabkeeper_tree::api::{Acl, AclEntry, AclScheme};
 use zabkeeper_zookeeper::login_name;
 
 /// The entries in the notation of zkCli, without password hashes.

@@ -4,7 +4,6 @@ use clap::ValueEnum;
 use std::fmt;
 use std::io::{self, Write};
 use std::time::Duration;
-use zabkeeper_core::api::Stat;
 use zabkeeper_core::types::Revision;
 pub(crate) use zabkeeper_runtime_mio::formats::escape::{
     escape_controls, escape_for_terminal, escape_json, excerpt, printable, shorten,
@@ -13,6 +12,7 @@ use zabkeeper_runtime_mio::formats::json::write_json;
 pub(crate) use zabkeeper_runtime_mio::formats::json::{
     insert_has_acl, insert_value, key_json, listed_key_json, permission_letters,
 };
+use zabkeeper_tree::api::Stat;
 
 /// Interval between progress reports.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -28,7 +28,7 @@ pub(crate) enum OutputFormat {
 /// Prints the result of a write.
 pub(crate) fn print_write_result(
     output: OutputFormat,
-    path: &zabkeeper_core::api::Path,
+    path: &zabkeeper_tree::api::Path,
     revision: Revision,
     new_stat: &Stat,
 ) -> io::Result<()> {

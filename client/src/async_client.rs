@@ -15,13 +15,13 @@ use std::pin::Pin;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::thread;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Payload, ReadLevel, Revision};
+use zabkeeper_core::zab::Status;
+use zabkeeper_tree::api::{
     Authentication, Command, CreateMode, ExpectedState, KeyValue, Page, ParentPolicy, Path, Step,
     Txn, TxnResult, Watch,
 };
-use zabkeeper_core::client::{Position, WatchEvent};
-use zabkeeper_core::types::{Payload, ReadLevel, Revision};
-use zabkeeper_core::zab::Status;
+use zabkeeper_tree::client::{Position, WatchEvent};
 
 /// Maximum number of events that a watch buffers until the program reads them.
 const MAX_BUFFERED_EVENTS: usize = 16;
@@ -364,7 +364,7 @@ mod tests {
     use super::*;
     use std::net::TcpListener;
     use std::pin::pin;
-    use zabkeeper_core::api::WatchScope;
+    use zabkeeper_tree::api::WatchScope;
 
     #[test]
     fn a_watch_that_is_used_after_a_fork_ends_with_an_error() {

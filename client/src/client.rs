@@ -15,14 +15,14 @@ use rand::RngExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant as StdInstant};
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Instant, Micros, RequestId, Revision, SessionId};
+use zabkeeper_tree::api::{
     Attachment, Command, Op, Refusal, RequestResult, Response, SessionCommand, Step,
 };
-use zabkeeper_core::client::{
+use zabkeeper_tree::client::{
     Action, AnyClient, ENSEMBLE_REPLACED_MESSAGE, Event, NodeEnsemble, SessionState,
 };
-use zabkeeper_core::store::MAX_VALUE_BYTES;
-use zabkeeper_core::types::{Instant, Micros, RequestId, Revision, SessionId};
+use zabkeeper_tree::store::MAX_VALUE_BYTES;
 
 /// Maximum time to wait for events while a timer is running. While the machine is suspended, the
 /// clock of the timers continues, but the timeout of the wait stands still. So without this limit,

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 use std::{fmt, io};
-use zabkeeper_core::api::{AccessError, CommandError, Refusal, RejectReason, SessionError};
-use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::RefuseReason;
+use zabkeeper_tree::api::{AccessError, CommandError, Refusal, RejectReason, SessionError};
+use zabkeeper_tree::store::MAX_VALUE_BYTES;
 
 const PERMISSION_DENIED_MESSAGE: &str = "permission denied: the roles of this user, or the ZooKeeper \
     ACL of a key, do not permit this; `zabkeeper access explain` shows what the roles grant. If \

@@ -10,9 +10,9 @@ use crate::random;
 use crate::trace::Hook;
 use rand::RngExt;
 use std::time::Duration;
-use zabkeeper_core::api::{MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Path, Secret};
-use zabkeeper_core::client::{Config, SessionConfig};
 use zabkeeper_core::types::{Micros, SessionId};
+use zabkeeper_tree::api::{MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Path, Secret};
+use zabkeeper_tree::client::{Config, SessionConfig};
 
 /// The options of a client, a watch or a lock.
 ///

@@ -3,10 +3,10 @@
 
 use crate::error::ClientError;
 use std::sync::Arc;
-use zabkeeper_core::api::{
+use zabkeeper_tree::api::{
     Command, Effect, KeyValue, Op, Path, Query, Response, RevisionChanges, Step, StepResult, Txn,
 };
-use zabkeeper_core::client::WatchEvent;
+use zabkeeper_tree::client::WatchEvent;
 
 /// The key that a client uses as its root.
 #[derive(Clone, Debug)]
@@ -164,7 +164,7 @@ impl Prefix {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::api::{MAX_PATH_BYTES, Stat};
+    use zabkeeper_tree::api::{MAX_PATH_BYTES, Stat};
 
     fn path(text: &str) -> Path {
         Path::parse(text).unwrap()

@@ -1,8 +1,8 @@
 //! The results of operations.
 
 use crate::error::ClientError;
-use zabkeeper_core::api::{KeyValue, Response, Stat};
 use zabkeeper_core::types::{RequestId, Revision};
+use zabkeeper_tree::api::{KeyValue, Response, Stat};
 
 /// The result of an operation that was executed.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -37,9 +37,9 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{Op, Response, SessionError};
-use zabkeeper_core::client::SessionState;
 use zabkeeper_core::types::{self, Micros, RequestId};
+use zabkeeper_tree::api::{Op, Response, SessionError};
+use zabkeeper_tree::client::SessionState;
 
 /// Interval at which an idle client checks whether it can still reach the ensemble.
 const MEMBER_REFRESH_INTERVAL: Micros = Micros::millis(60_000);
@@ -354,8 +354,8 @@ mod tests {
     use crate::Hook;
     use crate::sockets::tests::serve_response;
     use std::net::TcpListener;
-    use zabkeeper_core::api::Path;
     use zabkeeper_core::types::ReadLevel;
+    use zabkeeper_tree::api::Path;
 
     fn options(listener: &TcpListener) -> Options {
         Options::from_endpoints(vec![listener.local_addr().unwrap().to_string()])

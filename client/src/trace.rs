@@ -8,8 +8,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use zabkeeper_core::api::Op;
 use zabkeeper_core::types::RequestId;
+use zabkeeper_tree::api::Op;
 
 /// A counter that never decreases.
 #[derive(Default)]

@@ -14,9 +14,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant as StdInstant};
-use zabkeeper_core::api::{Op, Path, Refusal, RequestResult, Response, Watch};
-use zabkeeper_core::client::{Action, Event, Position, WatchEvent, Watcher};
 use zabkeeper_core::types::{ClusterId, Instant, Micros, Revision};
+use zabkeeper_tree::api::{Op, Path, Refusal, RequestResult, Response, Watch};
+use zabkeeper_tree::client::{Action, Event, Position, WatchEvent, Watcher};
 
 /// While a watch is not connected, each pause between two calls of [`WatchStream::next_within`]
 /// counts as at most 1 / `CALLER_PAUSE_LIMIT_DIVISOR` of the time limit for opening a connection.
@@ -433,7 +433,7 @@ mod tests {
     use std::io::ErrorKind;
     use std::net::TcpListener;
     use std::thread;
-    use zabkeeper_core::api::{Path, WatchReport, WatchScope, WatchStatus};
+    use zabkeeper_tree::api::{Path, WatchReport, WatchScope, WatchStatus};
 
     fn watch_at(listener: &TcpListener) -> WatchStream {
         watch_with(ClientOptions::new(vec![listener.local_addr().unwrap().to_string()]))

@@ -10,9 +10,7 @@ use crate::input::FuzzInput;
 use messages::MessageGenerator;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use zabkeeper_core::api::{Command, Path, Query};
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Outputs, Replica, Request};
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{
     ConnId, Incarnation, Instant, Micros, NodeId, Now, ReadLevel, RequestId, Revision, Txid,
     WallTime, WriteId,
@@ -20,6 +18,8 @@ use zabkeeper_core::types::{
 use zabkeeper_core::zab::{
     Action, Config, Event, Identity, JournalState, LogBase, Member, Membership, RecoveredState,
 };
+use zabkeeper_tree::api::{Command, Path, Query};
+use zabkeeper_tree::store::Store;
 
 const MAX_STEPS: usize = 400;
 

@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
-use zabkeeper_core::api::{Query, Secret, ZOOKEEPER_FEATURE_LEVEL, ZkWatchCounts};
 use zabkeeper_core::replica::{ClientOutput, Input, Outputs, Replica};
-use zabkeeper_core::service::{
-    ClientFault, Limits, NextRequest, NodeBacklog, Reply, Service, SocketReadResult,
-    SocketWriteResult, Transport, ZkNodeState,
-};
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, Incarnation, Instant, NodeId, Now, RequestId, WallTime};
 use zabkeeper_core::zab::{
     Action, Config, Event, Identity, Member, Membership, RecoveredState, Status,
 };
+use zabkeeper_tree::api::{Query, Secret, ZOOKEEPER_FEATURE_LEVEL, ZkWatchCounts};
+use zabkeeper_tree::service::{
+    ClientFault, Limits, NextRequest, NodeBacklog, Reply, Service, SocketReadResult,
+    SocketWriteResult, Transport, ZkNodeState,
+};
+use zabkeeper_tree::store::Store;
 use zabkeeper_zookeeper::{Codec, CodecConfig, Decoded, Opcode, ProtocolError, SaslUsers};
 
 const CLIENT_IP: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);

@@ -9,9 +9,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use zabkeeper_client::ClientError;
 use zabkeeper_client::parts::{Conn, Connector, DialedConn, ReadStatus, is_misconfiguration};
-use zabkeeper_core::api::{Op, Refusal, RequestResult};
 use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
 use zabkeeper_proto::frame;
+use zabkeeper_tree::api::{Op, Refusal, RequestResult};
 
 /// Makes a load use TLS, and authenticate like the client library. Only for the native protocol.
 #[derive(Clone, Debug)]

@@ -7,7 +7,6 @@ use crate::wire;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use zabkeeper_core::api::Refusal;
 use zabkeeper_core::types::{
     BootToken, ClusterId, Digest, Epoch, Incarnation, NodeId, Payload, Revision, Txid, Version,
     VersionRange, WallTime,
@@ -16,6 +15,7 @@ use zabkeeper_core::zab::{
     Addresses, BootTokens, ChangeStatus, Entry, EntryBody, Member, MemberChanges, MemberKind,
     Membership, Position, RecordedToken, RequestOrigin, TargetRole,
 };
+use zabkeeper_tree::api::Refusal;
 
 /// The wildcard arm of a `match` on a `#[non_exhaustive]` enum of the core. It is never reached:
 /// this crate requires the core of its own release, and every caller denies clippy's

@@ -4,7 +4,7 @@ use crate::convert::{addresses_from_wire, decode_node_id, unknown_variant};
 use crate::error::DecodeError;
 use crate::wire;
 use crate::wire::diagnostic::Target as Wire;
-use zabkeeper_core::api::{DiagnosticRequest, DiagnosticTarget};
+use zabkeeper_tree::api::{DiagnosticRequest, DiagnosticTarget};
 
 impl From<&DiagnosticRequest> for wire::Diagnostic {
     #[deny(clippy::wildcard_enum_match_arm)]

@@ -2,8 +2,8 @@
 
 use crate::frame_kind::Kind;
 use std::fmt;
-use zabkeeper_core::api::PathError;
 use zabkeeper_core::types::{Version, VersionRange};
+use zabkeeper_tree::api::PathError;
 
 /// The reason why data cannot be decoded.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -7,11 +7,11 @@ use crate::convert::{
 };
 use crate::error::DecodeError;
 use crate::wire;
-use zabkeeper_core::api::{LoadRequest, OperatorRequest};
 use zabkeeper_core::types::{ChangeId, Incarnation, NodeId, Txid};
 use zabkeeper_core::zab::{
     AdminRequest, ChangeOutcome, ChangeRecord, ChangeRequest, ChangeStage, ChangeStatus, ChangeStep,
 };
+use zabkeeper_tree::api::{LoadRequest, OperatorRequest};
 
 impl From<&OperatorRequest> for wire::admin_request::Request {
     #[deny(clippy::wildcard_enum_match_arm)]

@@ -6,9 +6,9 @@ use crate::wire;
 use prost::Message as _;
 use std::collections::BTreeMap;
 use std::fmt;
-use zabkeeper_core::api::AccessMode;
 use zabkeeper_core::types::{Digest, Incarnation, NodeId, Revision};
 use zabkeeper_core::zab::Status;
+use zabkeeper_tree::api::AccessMode;
 
 /// Which connections of a node must use TLS.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -277,9 +277,9 @@ mod tests {
     use crate::client::{ClientReply, encode_reply};
     use std::collections::BTreeMap;
     use std::sync::Arc;
-    use zabkeeper_core::api::{RequestResult, Response};
     use zabkeeper_core::types::Revision;
     use zabkeeper_core::zab::Membership;
+    use zabkeeper_tree::api::{RequestResult, Response};
 
     const INCARNATION: Incarnation = Incarnation::new(7);
 

@@ -8,11 +8,11 @@ use std::error::Error;
 use std::path::Path as DirPath;
 use std::sync::Arc;
 use std::time::Duration;
-use zabkeeper_core::api::{Command, Op, Path, Query, RequestResult, Response};
 use zabkeeper_core::types::{NodeId, ReadLevel};
 use zabkeeper_core::zab::{Member, Membership};
 use zabkeeper_runtime_mio::config::ServerOptions;
 use zabkeeper_runtime_mio::server::{ExitReason, Server, Sockets};
+use zabkeeper_tree::api::{Command, Op, Path, Query, RequestResult, Response};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let dir = tempfile::tempdir()?;

@@ -10,13 +10,13 @@ use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{
-    Attachment, Command, CreateMode, Op, ParentPolicy, Path, Query, Response, Secret,
-    SessionCommand, Step, Txn,
-};
 use zabkeeper_core::types::ReadLevel;
 use zabkeeper_runtime_mio::client::{
     Client, ClientOptions, Operations, SessionOptions, SharedClient, endpoint_list,
+};
+use zabkeeper_tree::api::{
+    Attachment, Command, CreateMode, Op, ParentPolicy, Path, Query, Response, Secret,
+    SessionCommand, Step, Txn,
 };
 
 const KEYS_PER_TXN: usize = 1000;

@@ -18,13 +18,13 @@ use support::{
     RawClient, TestEnsemble, encode_request, eventually, local_get_op, rerun_test_in_own_process,
     resident_bytes, set_op, use_default_timeouts, value_of,
 };
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Micros, ReadLevel, Revision};
+use zabkeeper_runtime_mio::client::{Client, ClientError, ClientOptions, Operations};
+use zabkeeper_tree::api::{
     Command, Op, ParentPolicy, Path, Query, Refusal, RejectReason, RequestResult, Response, Step,
     Txn,
 };
-use zabkeeper_core::store::{MAX_KEYS_PER_CLEAR, MAX_KEYS_PER_DELETE};
-use zabkeeper_core::types::{Micros, ReadLevel, Revision};
-use zabkeeper_runtime_mio::client::{Client, ClientError, ClientOptions, Operations};
+use zabkeeper_tree::store::{MAX_KEYS_PER_CLEAR, MAX_KEYS_PER_DELETE};
 
 fn is_refused(result: &RequestResult<Response>, why: Refusal) -> bool {
     *result == RequestResult::Refused(why)

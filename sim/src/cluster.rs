@@ -12,12 +12,12 @@ use std::collections::BTreeSet;
 use std::fmt::{self, Debug};
 use std::panic;
 use std::time::Duration;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{NodeId, ReadLevel, RefuseReason, Revision};
+use zabkeeper_core::zab::{RoleStatus, Status};
+use zabkeeper_tree::api::{
     Command, KeyValue, Path, Query, RejectReason, RequestResult, Response, SessionError, Stat, Txn,
     TxnResult,
 };
-use zabkeeper_core::types::{NodeId, ReadLevel, RefuseReason, Revision};
-use zabkeeper_core::zab::{RoleStatus, Status};
 
 /// An ensemble of nodes in virtual time, with clients. Nodes are numbered from 1.
 ///
@@ -68,7 +68,7 @@ use zabkeeper_core::zab::{RoleStatus, Status};
 /// [`Cluster::write`] and [`Cluster::query`] accept every command and query of the tree:
 ///
 /// ```
-/// use zabkeeper_core::api::{Response, Command, Path, Query};
+/// use zabkeeper_tree::api::{Response, Command, Path, Query};
 /// use zabkeeper_core::types::ReadLevel;
 /// use zabkeeper_sim::{Cluster, Via};
 ///
@@ -267,7 +267,7 @@ impl Cluster {
     /// result.
     ///
     /// ```
-    /// use zabkeeper_core::api::{Check, ExpectedState, Path, Txn};
+    /// use zabkeeper_tree::api::{Check, ExpectedState, Path, Txn};
     /// use zabkeeper_sim::{Cluster, Via};
     ///
     /// let mut cluster = Cluster::new(3, 1);

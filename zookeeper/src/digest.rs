@@ -3,7 +3,7 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 use sha1::{Digest, Sha1};
 use std::hint::black_box;
-use zabkeeper_core::api::{AclScheme, ZkId};
+use zabkeeper_tree::api::{AclScheme, ZkId};
 
 /// The id that the credentials `user:password` give a connection: the user, a colon, and the hash
 /// of the credentials.

@@ -1,7 +1,7 @@
 //! The constants and records that both sides of a connection use.
 
 use crate::jute::{MalformedRecord, Reader, Writer};
-use zabkeeper_core::api::ZkStat;
+use zabkeeper_tree::api::ZkStat;
 
 /// Maximum size of a request without its length, in bytes: ZooKeeper's default `jute.maxbuffer`.
 pub const MAX_PACKET_BYTES: usize = 0xf_ffff;

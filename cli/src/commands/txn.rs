@@ -8,13 +8,13 @@ use crate::value::{self, InputSource};
 use clap::Args;
 use std::io::{self, Write};
 use std::path::PathBuf;
-use zabkeeper_core::api::{Step, StepResult, TxnFailure, TxnResult};
-use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::client::Operations;
 use zabkeeper_runtime_mio::formats::json::txn_json;
 use zabkeeper_runtime_mio::formats::txn;
 use zabkeeper_runtime_mio::text;
+use zabkeeper_tree::api::{Step, StepResult, TxnFailure, TxnResult};
+use zabkeeper_tree::store::MAX_VALUE_BYTES;
 
 /// Maximum size of the steps in bytes. It is enough for several values of maximum size.
 const MAX_INPUT_BYTES: usize = 8 * MAX_VALUE_BYTES;

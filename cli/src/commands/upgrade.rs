@@ -9,12 +9,12 @@ use serde_json::json;
 use std::io::{self, Write};
 use std::thread;
 use std::time::Instant;
-use zabkeeper_core::api::{LARGE_VALUES_FEATURE_LEVEL, ZOOKEEPER_FEATURE_LEVEL};
 use zabkeeper_core::types::{NodeId, Version};
 use zabkeeper_core::zab::{
     AdminRequest, COMPRESSION_FEATURE_LEVEL, ChangeError, MIN_RECONFIG_LEVEL, SUPPORTED_VERSIONS,
 };
 use zabkeeper_runtime_mio::admin_client::AdminClient;
+use zabkeeper_tree::api::{LARGE_VALUES_FEATURE_LEVEL, ZOOKEEPER_FEATURE_LEVEL};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\

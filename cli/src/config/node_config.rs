@@ -6,8 +6,8 @@ use super::server_config::{NODE_DIR, ZkServerConfig, absolute_path};
 use serde::Serialize;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
-use zabkeeper_core::api::MAX_LARGE_VALUE_BYTES;
-use zabkeeper_core::store::MAX_VALUE_BYTES;
+use zabkeeper_tree::api::MAX_LARGE_VALUE_BYTES;
+use zabkeeper_tree::store::MAX_VALUE_BYTES;
 use zabkeeper_zookeeper::zoo_cfg::{
     Diagnostic, Host, HttpPort, Location, Property, Server, TlsPort, ZooConfig,
 };

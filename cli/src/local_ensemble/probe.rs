@@ -3,8 +3,8 @@
 use crate::exit::{Failure, OTHER_FAILURE};
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{Path, RejectReason};
 use zabkeeper_runtime_mio::client::{Client, ClientError, Operations, Options, Tls};
+use zabkeeper_tree::api::{Path, RejectReason};
 
 /// Time limit of an attempt to write while the ensemble starts. After each failed attempt, `dev`
 /// reports the reason, so an attempt that is refused at once is not repeated any sooner.

@@ -5,8 +5,8 @@ use crate::certs_dir::CertsDir;
 use crate::exit::Failure;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use zabkeeper_core::api::AccessName;
 use zabkeeper_runtime_mio::certs::{Authority, Validity};
+use zabkeeper_tree::api::AccessName;
 
 /// The CA of a new ensemble. A CA that is already in the directory is kept.
 pub(super) struct LocalAuthority {

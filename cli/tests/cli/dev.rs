@@ -11,10 +11,10 @@ use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use zabkeeper_core::api::{Command, Op, Path as KeyPath, Response};
 use zabkeeper_core::types::ReadLevel;
 use zabkeeper_runtime_mio::client::{Client, ClientOptions, Completion, Operations};
 use zabkeeper_runtime_mio::recorder::History;
+use zabkeeper_tree::api::{Command, Op, Path as KeyPath, Response};
 
 #[test]
 fn commands_work_through_every_node() {

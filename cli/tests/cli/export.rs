@@ -3,7 +3,7 @@
 use crate::cli_support::{DevEnsemble, run};
 use crate::support::Http;
 use serde_json::json;
-use zabkeeper_core::store::MAX_VALUE_BYTES;
+use zabkeeper_tree::store::MAX_VALUE_BYTES;
 
 #[test]
 fn export_and_import_round_trip() {

@@ -8,9 +8,9 @@ use serde_json::json;
 use std::assert_matches;
 use std::fs;
 use std::path::Path;
-use zabkeeper_core::api::Permissions;
 use zabkeeper_runtime_mio::client::kv::{self, Client, Options};
 use zabkeeper_runtime_mio::client::{Tls, parse_token};
+use zabkeeper_tree::api::Permissions;
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response};
 
 /// Each user has a certificate, a token, a revoked token, and a role on the key with its name.

@@ -13,7 +13,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
 use zabkeeper_client::parts::tls::provider;
-use zabkeeper_core::api::ZkEventKind;
+use zabkeeper_tree::api::ZkEventKind;
 use zabkeeper_zookeeper::client::{
     ConnectRequest, CreateFlags, Event, Request, Response, SetWatches,
 };

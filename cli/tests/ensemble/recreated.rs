@@ -5,12 +5,12 @@ use crate::cli_support::TEST_TIMEOUT;
 use crate::support::{TestEnsemble, key};
 use std::time::Duration;
 use zabkeeper_client::kv;
-use zabkeeper_core::api::{CreateMode, SessionError, Watch, WatchScope};
-use zabkeeper_core::client::{SessionState, WatchEvent};
 use zabkeeper_core::types::{ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{
     ClientError, ClientOptions, Operations, SessionOptions, SharedClient, WatchStream,
 };
+use zabkeeper_tree::api::{CreateMode, SessionError, Watch, WatchScope};
+use zabkeeper_tree::client::{SessionState, WatchEvent};
 
 #[test]
 fn running_clients_notice_a_recreated_ensemble() {

@@ -6,14 +6,14 @@ use crate::support::{TestEnsemble, key};
 use serde_json::json;
 use std::assert_matches;
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{
-    Command, CreateMode, Op, ParentPolicy, Response, SessionError, Step, StepResult, Txn, TxnResult,
-};
-use zabkeeper_core::client::SessionState;
 use zabkeeper_core::types::ReadLevel;
 use zabkeeper_runtime_mio::client::{
     ClientError, ClientOptions, Listing, Operations, SessionOptions, SharedClient,
 };
+use zabkeeper_tree::api::{
+    Command, CreateMode, Op, ParentPolicy, Response, SessionError, Step, StepResult, Txn, TxnResult,
+};
+use zabkeeper_tree::client::SessionState;
 
 fn start_session_client(
     ensemble: &TestEnsemble,

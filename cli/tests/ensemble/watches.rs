@@ -3,12 +3,12 @@
 use crate::cli_support::TEST_TIMEOUT;
 use crate::support::{TestEnsemble, key};
 use std::time::Duration;
-use zabkeeper_core::api::{Watch, WatchScope};
-use zabkeeper_core::client::WatchEvent;
 use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::client::{
     ClientOptions, Operations, SessionOptions, SharedClient, WatchStream,
 };
+use zabkeeper_tree::api::{Watch, WatchScope};
+use zabkeeper_tree::client::WatchEvent;
 
 fn start_watch(ensemble: &TestEnsemble, path: &str, after: Option<u64>) -> WatchStream {
     let endpoints = (0..3).map(|node| ensemble.endpoint(node)).collect();

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::TempDir;
 use zabkeeper_client::{Client, Operations, Options, RoleStatus, Status, Tls};
-use zabkeeper_core::api;
+use zabkeeper_tree::api;
 
 pub(crate) struct TestEnsembleBuilder {
     node_count: usize,

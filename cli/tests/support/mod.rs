@@ -17,7 +17,7 @@ pub(crate) use node::{TestNode, kill_leader_last, read_node_token};
 pub(crate) use values::{filler, text};
 
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::Path;
+use zabkeeper_tree::api::Path;
 
 /// The source of a library for [`TestNode::spawn_preloaded`], with which files slow down the disk.
 pub(crate) const SLOW_JOURNAL: &str = include_str!("slow_journal.c");

@@ -14,8 +14,8 @@ use crate::options::Options;
 use crate::results::CasResult;
 use crate::shared_client::SharedClient;
 use std::time::Duration;
-use zabkeeper_core::api::{Command, CreateMode, ExpectedState, ParentPolicy, Path, Step};
 use zabkeeper_core::types::{Payload, ReadLevel, Revision};
+use zabkeeper_tree::api::{Command, CreateMode, ExpectedState, ParentPolicy, Path, Step};
 
 /// The async form of [`Client`](super::Client), with the same methods. Those that wait for the
 /// ensemble are `async`. Clones share their connection. The page `docs/client.md` of the manual has

@@ -11,8 +11,8 @@ use crate::lock::Lock;
 use crate::options::Options;
 use crate::shared_client::SharedClient;
 use std::time::Duration;
-use zabkeeper_core::api::Path;
 use zabkeeper_core::types::Revision;
+use zabkeeper_tree::api::Path;
 
 /// A client that several threads can use at the same time. Clones share its connection.
 ///

@@ -1,8 +1,8 @@
 //! A key with its value.
 
 use std::fmt;
-use zabkeeper_core::api::KeyValue;
 use zabkeeper_core::types::{Payload, Revision};
+use zabkeeper_tree::api::KeyValue;
 
 /// A key with its value, as it was read.
 #[derive(Clone, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use crate::error::ClientError;
 #[cfg(feature = "tls")]
 use crate::net::tls::file_error::TlsFileError;
 use std::fmt;
-use zabkeeper_core::api::{CommandError, PathError, RejectReason};
 use zabkeeper_core::types::RefuseReason;
+use zabkeeper_tree::api::{CommandError, PathError, RejectReason};
 
 /// The reason why a request failed. Only [`Error::Unknown`] and [`Error::AclRemoved`] mean that the
 /// request may have been executed.

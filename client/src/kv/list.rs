@@ -12,8 +12,8 @@ use futures_core::Stream;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use zabkeeper_core::api::Page;
 use zabkeeper_core::types::ReadLevel;
+use zabkeeper_tree::api::Page;
 
 /// The listed entries, in the order of their keys. They are read in pages, so changes that are made
 /// meanwhile may or may not be included. The iteration ends after an error.

@@ -5,10 +5,10 @@ use super::error::Error;
 use crate::block_on::block_on;
 use crate::operations::typed_op::TypedOp;
 use crate::shared_client::SharedClient;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::Revision;
+use zabkeeper_tree::api::{
     Check, CreateMode, ExpectedState, ParentPolicy, Path, PathError, Step, Txn,
 };
-use zabkeeper_core::types::Revision;
 
 /// A transaction. If all conditions hold, [`Transaction::commit`] executes all changes at the same
 /// revision. Otherwise, it changes nothing.

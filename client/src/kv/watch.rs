@@ -13,10 +13,10 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
-use zabkeeper_core::api;
-use zabkeeper_core::api::{Path, WatchScope};
-use zabkeeper_core::client::{Position, WatchEvent};
 use zabkeeper_core::types::{ClusterId, Revision};
+use zabkeeper_tree::api;
+use zabkeeper_tree::api::{Path, WatchScope};
+use zabkeeper_tree::client::{Position, WatchEvent};
 
 /// An event of a [`Watch`].
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -19,9 +19,9 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{KeyValue, Owner, Path};
-use zabkeeper_core::client::{Position, SessionState};
 use zabkeeper_core::types::{Payload, ReadLevel, Revision};
+use zabkeeper_tree::api::{KeyValue, Owner, Path};
+use zabkeeper_tree::client::{Position, SessionState};
 
 /// Dropping a waiter ends its session, which deletes its ticket.
 pub(super) struct FairWaiter<'a> {

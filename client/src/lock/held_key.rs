@@ -7,9 +7,9 @@ use crate::options::{Options, SessionOptions};
 use crate::shared_client::SharedClient;
 use crate::watch_stream::WatchStream;
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{CreateMode, KeyValue, Path, RejectReason, Watch, WatchScope};
-use zabkeeper_core::client::{Position, SessionState, WatchEvent};
 use zabkeeper_core::types::{Payload, ReadLevel, RefuseReason, Revision};
+use zabkeeper_tree::api::{CreateMode, KeyValue, Path, RejectReason, Watch, WatchScope};
+use zabkeeper_tree::client::{Position, SessionState, WatchEvent};
 
 /// Timeout of the lock's session if the options do not set one.
 const DEFAULT_SESSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -375,10 +375,10 @@ mod tests {
     use crate::sockets::tests::serve_with;
     use std::net::TcpListener;
     use std::thread;
-    use zabkeeper_core::api::{
+    use zabkeeper_core::types::{SessionId, WallTime};
+    use zabkeeper_tree::api::{
         Attachment, Command, Op, Query, Refusal, RequestResult, Response, SessionInfo, Stat,
     };
-    use zabkeeper_core::types::{SessionId, WallTime};
 
     /// Starts a simulated node, and returns options for its clients. The node opens sessions, and
     /// answers reads of a key with `key_value`, but never answers a watch. If `refusal` is given,

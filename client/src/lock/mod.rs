@@ -18,8 +18,8 @@ use crate::member_cache::MemberCache;
 use crate::options::{ClientOptions, Options};
 use held_key::{HeldKey, MAX_DROP_WAIT};
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::Path;
 use zabkeeper_core::types::{Payload, Revision};
+use zabkeeper_tree::api::Path;
 
 /// A lock that this process holds. The lock is a key that is deleted when its session ends.
 ///

@@ -12,11 +12,11 @@ use crate::operations::Operations;
 use crate::operations::typed_op::Listing;
 use crate::prefix::Prefix;
 use crate::shared_client::SharedClient;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Payload, ReadLevel, Revision};
+use zabkeeper_tree::api::{
     Check, CreateMode, ExpectedState, KeyValue, Owner, ParentPolicy, Path, RejectReason, Step,
     StepResult, Txn,
 };
-use zabkeeper_core::types::{Payload, ReadLevel, Revision};
 
 /// Clients of all releases must agree on this name and on [`TICKET_PREFIX`] to share a queue.
 pub(super) const QUEUE_SUFFIX: &str = ".lock-queue";
@@ -162,7 +162,7 @@ fn run_steps(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::api::MAX_PATH_BYTES;
+    use zabkeeper_tree::api::MAX_PATH_BYTES;
 
     #[test]
     fn a_key_must_leave_room_for_its_tickets() {

@@ -6,8 +6,8 @@ use crate::error::ClientError;
 use crate::member_cache::MemberCache;
 use crate::options::Options;
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{Owner, Path};
 use zabkeeper_core::types::Payload;
+use zabkeeper_tree::api::{Owner, Path};
 
 #[derive(Debug)]
 pub(crate) struct LockRequest {

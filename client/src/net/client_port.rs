@@ -10,11 +10,11 @@ use super::connector::Connector;
 use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{AccessResponse, Op, Refusal, RequestResult, Response, Token};
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
 use zabkeeper_proto::frame::{Frame, Kind};
 use zabkeeper_proto::{StatusDetails, decode_status_details};
+use zabkeeper_tree::api::{AccessResponse, Op, Refusal, RequestResult, Response, Token};
 
 impl Connector {
     /// Sends one request to the node at `endpoint`, on a connection of its own. After an error, the
@@ -100,7 +100,7 @@ mod tests {
     use std::net::TcpListener;
     use std::sync::mpsc::channel;
     use std::thread;
-    use zabkeeper_core::api::OperatorRequest;
+    use zabkeeper_tree::api::OperatorRequest;
 
     const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -13,8 +13,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
-use zabkeeper_core::api::Token;
 use zabkeeper_core::zab::Status;
+use zabkeeper_tree::api::Token;
 
 /// Returns the settings for a connection to a `host:port`.
 #[cfg(feature = "tls")]

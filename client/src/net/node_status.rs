@@ -8,10 +8,10 @@ use crate::operations::Operations;
 use crate::options::Options;
 use std::time::Duration;
 use std::{fmt, mem};
-use zabkeeper_core::api::{Op, OperatorRequest, Refusal, RequestResult, Response};
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::StatusDetails;
 use zabkeeper_proto::frame::{Frame, Kind};
+use zabkeeper_tree::api::{Op, OperatorRequest, Refusal, RequestResult, Response};
 
 /// The reason why a node has not shown its status.
 #[derive(Debug)]

@@ -6,13 +6,13 @@ use crate::error::ClientError;
 #[cfg(feature = "tls")]
 use crate::net::tls::token::{digest_token, generate_token};
 use crate::results::Completion;
+use zabkeeper_core::types::{ReadLevel, Revision};
 #[cfg(feature = "tls")]
-use zabkeeper_core::api::Token;
-use zabkeeper_core::api::{
+use zabkeeper_tree::api::Token;
+use zabkeeper_tree::api::{
     AccessCommand, AccessMode, AccessName, AccessQuery, AccessResponse, Authentication, Command,
     Explanation, Grant, Op, Path, Permission, Query, Response, RoleInfo, UserInfo,
 };
-use zabkeeper_core::types::{ReadLevel, Revision};
 
 /// A token that was just added to a user. The ensemble cannot show it again.
 #[cfg(feature = "tls")]

@@ -5,8 +5,8 @@ use crate::operations::typed_op::Listing;
 use crate::results::Read;
 use std::task::{Poll, ready};
 use std::vec;
-use zabkeeper_core::api::{KeyValue, Page};
 use zabkeeper_core::types::Revision;
+use zabkeeper_tree::api::{KeyValue, Page};
 
 /// The state of an iteration over a listing.
 #[derive(Debug)]

@@ -15,11 +15,11 @@ use super::typed_op::{TypedOp, decode_txn_result};
 use crate::error::ClientError;
 use crate::results::{CasResult, Completion, Read, Written};
 use std::time::Duration;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Payload, ReadLevel, RefuseReason, Revision};
+use zabkeeper_tree::api::{
     ACL_CHECK_FEATURE_LEVEL, Check, Command, CommandError, CreateMode, ExpectedState, KeyValue, Op,
     Owner, ParentPolicy, Path, Response, Step, StepResult, Txn,
 };
-use zabkeeper_core::types::{Payload, ReadLevel, RefuseReason, Revision};
 
 /// A write that sets a key with a time to live, if the key meets the condition `expected`.
 pub(crate) struct TtlWrite<'a> {
@@ -183,13 +183,13 @@ mod tests {
     use crate::Operations;
     use std::assert_matches;
     use std::mem;
-    use zabkeeper_core::api::{
+    use zabkeeper_core::replica::application::Application;
+    use zabkeeper_core::types::{ClusterId, EntryMeta, WallTime};
+    use zabkeeper_tree::api::{
         Acl, AclEntry, Permissions, RejectReason, Secret, SessionSeq, ZOOKEEPER_FEATURE_LEVEL,
         ZkCommand, ZkId, ZkIds, ZkOp,
     };
-    use zabkeeper_core::replica::application::Application;
-    use zabkeeper_core::store::Store;
-    use zabkeeper_core::types::{ClusterId, EntryMeta, WallTime};
+    use zabkeeper_tree::store::Store;
 
     const TTL: Duration = Duration::from_secs(30);
     const TTL_OWNER: Owner = Owner::TimeToLive(30_000);

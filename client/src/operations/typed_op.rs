@@ -3,12 +3,12 @@
 
 use crate::error::ClientError;
 use crate::results::{CasResult, Completion, Read, Written};
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Payload, ReadLevel, Revision, SessionId};
+use zabkeeper_core::zab::Status;
+use zabkeeper_tree::api::{
     Command, CreateMode, ExpectedState, KeyValue, Op, Page, ParentPolicy, Path, Query, Response,
     SessionInfo, Step, StepResult, Txn, TxnResult,
 };
-use zabkeeper_core::types::{Payload, ReadLevel, Revision, SessionId};
-use zabkeeper_core::zab::Status;
 
 /// The parameters of a listing.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -10,8 +10,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use zabkeeper_core::api::Refusal;
-use zabkeeper_core::client::USERS_UNSUPPORTED_MESSAGE;
+use zabkeeper_tree::api::Refusal;
+use zabkeeper_tree::client::USERS_UNSUPPORTED_MESSAGE;
 
 /// Maximum number of tried addresses to remember for each endpoint.
 const MAX_TRIED_ADDRESSES: usize = 64;

@@ -29,11 +29,11 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use zabkeeper_core::api::{Op, Refusal, Response};
-use zabkeeper_core::client::{Event as MachineEvent, NodeEnsemble};
 use zabkeeper_core::types::{ConnId, Micros, RequestId};
 use zabkeeper_proto::StatusDetails;
 use zabkeeper_proto::client::{ClientRequest, encode_request};
+use zabkeeper_tree::api::{Op, Refusal, Response};
+use zabkeeper_tree::client::{Event as MachineEvent, NodeEnsemble};
 
 type Event = MachineEvent<Op, Response>;
 

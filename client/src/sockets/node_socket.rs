@@ -8,9 +8,9 @@ use std::io::{self, ErrorKind};
 use std::mem;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{Op, Token};
-use zabkeeper_core::client::{ClientConnection, HANDSHAKE_TIMEOUT};
 use zabkeeper_proto::client::{ClientRequest, encode_request, encode_subscription};
+use zabkeeper_tree::api::{Op, Token};
+use zabkeeper_tree::client::{ClientConnection, HANDSHAKE_TIMEOUT};
 
 /// The request id of the handshake: a status request, which the client sends first on each
 /// connection, and repeats regularly. No other request has this id.

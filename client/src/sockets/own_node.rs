@@ -4,7 +4,7 @@
 //! leader, because most requests work elsewhere. If another node then denies a request, this says
 //! nothing about the client's permissions.
 
-use zabkeeper_core::api::{Refusal, RequestResult, Response, SessionError};
+use zabkeeper_tree::api::{Refusal, RequestResult, Response, SessionError};
 
 const OWN_ENDPOINT: usize = 0;
 
@@ -65,10 +65,10 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
     use std::thread;
     use std::time::Duration;
-    use zabkeeper_core::api::{
+    use zabkeeper_core::types::{Revision, SessionId};
+    use zabkeeper_tree::api::{
         AccessResponse, Attachment, Authentication, Command, Op, SessionCommand, Token,
     };
-    use zabkeeper_core::types::{Revision, SessionId};
 
     const DENIED: RequestResult<Response> = RequestResult::Refused(Refusal::PermissionDenied);
     const SESSION_GONE: Response = Response::Session(Err(SessionError::Gone));

@@ -10,11 +10,11 @@ use crate::member_cache::NodeReport;
 use crate::net::client_port::decode_details;
 use crate::trace::TraceEvent;
 use std::iter;
-use zabkeeper_core::api::{RequestResult, Response};
-use zabkeeper_core::client::{NodeEnsemble, ReplyAction};
 use zabkeeper_core::types::ConnId;
 use zabkeeper_proto::client::{ClientReply, decode_reply};
 use zabkeeper_proto::frame::{self, Kind};
+use zabkeeper_tree::api::{RequestResult, Response};
+use zabkeeper_tree::client::{NodeEnsemble, ReplyAction};
 
 impl SocketSet {
     /// Processes all complete replies. Returns false if a reply has ended the connection.

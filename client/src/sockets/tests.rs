@@ -11,10 +11,10 @@ use std::sync::mpsc::channel;
 use std::sync::{Mutex, OnceLock};
 use std::thread;
 use std::time::Instant;
-use zabkeeper_core::api::{Command, Path, Query, RequestResult};
 use zabkeeper_core::types::{ReadLevel, Revision};
 use zabkeeper_proto::client::{ClientReply, decode_request, encode_reply};
 use zabkeeper_proto::frame::{self, Kind};
+use zabkeeper_tree::api::{Command, Path, Query, RequestResult};
 
 static ADDRESSES: OnceLock<Vec<SocketAddr>> = OnceLock::new();
 

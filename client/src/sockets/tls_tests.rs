@@ -20,11 +20,11 @@ use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Payload, ReadLevel, Revision};
+use zabkeeper_tree::api::{
     AccessResponse, Authentication, Op, Path, Refusal, RequestResult, Response, Token, Watch,
     WatchScope,
 };
-use zabkeeper_core::types::{Payload, ReadLevel, Revision};
 
 /// A test that waits for this time has failed.
 const TIMEOUT: Duration = Duration::from_secs(120);

@@ -22,7 +22,7 @@ pub struct Payload {
 
 impl Payload {
     /// Joins two slices. A `Vec` would copy them a second time when it becomes a payload.
-    pub(crate) fn concat(head: &[u8], tail: &[u8]) -> Self {
+    pub fn concat(head: &[u8], tail: &[u8]) -> Self {
         let mut bytes = zeroed_buffer(head.len() + tail.len());
         let (head_space, tail_space) = Arc::make_mut(&mut bytes).split_at_mut(head.len());
         head_space.copy_from_slice(head);

@@ -40,7 +40,7 @@ pub struct Now {
 impl Instant {
     /// The deadline of a request that waits until it is cancelled, even if the node has no leader.
     /// It is not the last instant, because callers use that for requests that do not wait so long.
-    pub(crate) const UNTIL_CANCELLED: Self = Self(u64::MAX - 1);
+    pub const UNTIL_CANCELLED: Self = Self(u64::MAX - 1);
 
     /// The earliest of the given times. `None` if all are `None`.
     #[inline]

@@ -4,9 +4,7 @@
 use crate::input::FuzzInput;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use zabkeeper_core::api::{Command, Path};
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{
     BootToken, ClusterId, ConnId, Digest, EntryMeta, Epoch, Incarnation, MemberListDigest, Micros,
     NodeId, Payload, RefuseReason, Revision, Round, Txid, Version, VersionRange, WallTime,
@@ -17,6 +15,8 @@ use zabkeeper_core::zab::{
     RequestOrigin, RoleStatus, SUPPORTED_VERSIONS, SnapshotHeader, SnapshotResumePoint, Vote,
     stream,
 };
+use zabkeeper_tree::api::{Command, Path};
+use zabkeeper_tree::store::Store;
 
 /// Id of the ensemble in all memberships that this file creates.
 const CLUSTER: ClusterId = ClusterId::new(6);

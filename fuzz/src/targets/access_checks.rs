@@ -1,14 +1,14 @@
 //! Fuzz target for roles: a user can neither learn nor change anything outside its grants.
 
 use crate::input::FuzzInput;
-use zabkeeper_core::api::{
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{EntryMeta, Payload, Revision, WallTime};
+use zabkeeper_tree::api::{
     ACCESS_FEATURE_LEVEL, AccessCommand, AccessMode, AccessName, CallerId, Check, Command,
     CreateMode, Effect, ExpectedState, Grant, ParentPolicy, Path, Permission, Query, Response,
     Step, Txn, UserId, Watch, WatchScope,
 };
-use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{EntryMeta, Payload, Revision, WallTime};
+use zabkeeper_tree::store::Store;
 
 /// Some only look like prefixes of others.
 const KEYS: [&str; 9] = ["a", "a/b", "a/b/c", "a/bc", "a/d", "ab", "ab/b", "a-b", "e"];

@@ -4,13 +4,13 @@ use crate::input::{FuzzInput, split_length_prefixed};
 use std::fs;
 use std::path::Path;
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Digest, Epoch, Revision, Txid, WallTime};
 use zabkeeper_core::zab::{Entry, EntryBody, Position, SUPPORTED_VERSIONS};
 use zabkeeper_runtime_mio::backup::write_tree;
 use zabkeeper_runtime_mio::recorder::{
     History, HistoryError, LogEncoder, Mark, Point, Replay, base_path, log_path,
 };
+use zabkeeper_tree::store::Store;
 
 const MAX_STEPS: usize = 40;
 

@@ -2,10 +2,10 @@
 //! checkpoints.
 
 use crate::input::split_length_prefixed;
-use zabkeeper_core::api::{Command, ZOOKEEPER_FEATURE_LEVEL};
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, EntryMeta, Revision, WallTime};
+use zabkeeper_tree::api::{Command, ZOOKEEPER_FEATURE_LEVEL};
+use zabkeeper_tree::store::Store;
 
 /// Fuzz target for a log of commands. A byte before each command contains its length. Loading a
 /// snapshot of the final tree must give an equal tree.

@@ -2,7 +2,7 @@
 
 use crate::input::{FuzzInput, split_length_prefixed};
 use crate::zookeeper_node::{Transcript, ZooKeeperNode};
-use zabkeeper_core::service::ClientFault;
+use zabkeeper_tree::service::ClientFault;
 use zabkeeper_zookeeper::client::{
     ConnectRequest, ConnectResponse, Event, ReplyHeader, Response, split_frame,
 };

@@ -11,12 +11,7 @@ use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
-use zabkeeper_core::api::{
-    ACCESS_FEATURE_LEVEL, AccessQuery, CallerId, Command, Op, Path, Query, Refusal, RequestResult,
-    Response, VerifiedIdentity, ZOOKEEPER_FEATURE_LEVEL, ZkResponse,
-};
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{
     BootToken, ClusterId, ConnId, Digest, EntryMeta, Epoch, Incarnation, Micros, NodeId, ReadLevel,
     Revision, Rng, Round, Txid, Version, WallTime,
@@ -33,6 +28,11 @@ use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
 use zabkeeper_proto::{Datagram, authenticated, encode_datagram, peer, record};
 use zabkeeper_runtime_mio::storage::compression::{CompressedCommands, compress};
 use zabkeeper_runtime_mio::storage::{self, BootstrapConfig, JournalOptions, Options};
+use zabkeeper_tree::api::{
+    ACCESS_FEATURE_LEVEL, AccessQuery, CallerId, Command, Op, Path, Query, Refusal, RequestResult,
+    Response, VerifiedIdentity, ZOOKEEPER_FEATURE_LEVEL, ZkResponse,
+};
+use zabkeeper_tree::store::Store;
 use zookeeper_seeds::length_prefixed;
 
 #[test]

@@ -1,11 +1,11 @@
 //! Seeds with TLS, users and roles. None contains a private key or a token that is valid anywhere.
 
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{ReadLevel, Revision, SessionId};
+use zabkeeper_tree::api::{
     AccessCommand, AccessMode, AccessName, AccessQuery, Attachment, CallerId, Command, Credential,
     Grant, Op, Path, Permission, Query, Secret, SessionCommand, SessionSeq, Token, TokenDigest,
     UserId,
 };
-use zabkeeper_core::types::{ReadLevel, Revision, SessionId};
 
 fn name(text: &str) -> AccessName {
     AccessName::parse(text).unwrap()

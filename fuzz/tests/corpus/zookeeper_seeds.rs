@@ -1,10 +1,10 @@
 //! Valid input for the targets that read ZooKeeper's formats.
 
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{ClusterId, Revision, SessionId};
+use zabkeeper_tree::api::{
     Acl, AclEntry, Attachment, Command, Op, Path, Permissions, Secret, SessionCommand, SessionSeq,
     UndeleteAction, UndeleteKey, UndeleteLifetime, ZkCommand, ZkId, ZkIds, ZkRequest,
 };
-use zabkeeper_core::types::{ClusterId, Revision, SessionId};
 use zabkeeper_zookeeper::client::{
     AclItem, ConnectRequest, Create, CreateFlags, Request, SaslProof, SetWatches,
 };

@@ -6,15 +6,15 @@ use crate::keys::{KEYS_PER_GROUP, ROOT_PATH, WATCHED_KEY};
 use crate::socket::denial_error;
 use crate::values::ValuePool;
 use std::collections::VecDeque;
-use zabkeeper_core::api::{
-    Attachment, Command, Op as StoreOp, ParentPolicy, Path, Query, Refusal, RequestResult,
-    Response, Secret, SessionCommand, Step, Txn, Watch, WatchScope, WatchStatus,
-};
 use zabkeeper_core::types::{ReadLevel, Revision};
 use zabkeeper_proto::client::{
     ClientRequest, ReplyKind, decode_reply, decode_reply_kind, encode_request,
 };
 use zabkeeper_proto::frame::{self, Frame};
+use zabkeeper_tree::api::{
+    Attachment, Command, Op as StoreOp, ParentPolicy, Path, Query, Refusal, RequestResult,
+    Response, Secret, SessionCommand, Step, Txn, Watch, WatchScope, WatchStatus,
+};
 
 /// The id of the request that prepares a connection. The id of any other request is its slot.
 const SETUP_REQUEST_ID: u64 = 1 << 32;

@@ -6,7 +6,7 @@ use crate::keys::{KEYS_PER_GROUP, KEYS_PER_MULTI, ROOT_PATH, WATCHED_KEY};
 use crate::values::ValuePool;
 use std::collections::VecDeque;
 use std::iter::once;
-use zabkeeper_core::api::{ZkError, ZkEventKind};
+use zabkeeper_tree::api::{ZkError, ZkEventKind};
 use zabkeeper_zookeeper::client::{
     ConnectRequest, ConnectResponse, Create, CreateFlags, Event, ReplyHeader, Request, Response,
     split_frame,

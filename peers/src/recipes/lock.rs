@@ -4,8 +4,8 @@
 use super::driver::{Recipe, Reply, SUCCESS, Step, create, delete};
 use std::cell::RefCell;
 use std::rc::Rc;
-use zabkeeper_core::api::ZkError;
 use zabkeeper_load::{ConnError, ServerMessage};
+use zabkeeper_tree::api::ZkError;
 use zabkeeper_zookeeper::Opcode;
 use zabkeeper_zookeeper::client::{CreateFlags, Request};
 use zabkeeper_zookeeper::jute::Reader;

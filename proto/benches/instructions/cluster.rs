@@ -3,11 +3,11 @@
 use crate::node::{ClientPort, Node};
 use std::mem;
 use std::sync::Arc;
-use zabkeeper_core::api::VerifiedIdentity;
 use zabkeeper_core::types::{ConnId, Instant, NodeId, Now, WallTime};
 use zabkeeper_core::zab::{Member, Membership};
 use zabkeeper_proto::client::{self, ClientReply};
 use zabkeeper_proto::frame::{self, Kind};
+use zabkeeper_tree::api::VerifiedIdentity;
 
 pub(crate) const NODE_COUNT: usize = 3;
 const START_WALL_MILLIS: u64 = 1_800_000_000_000;

@@ -1,6 +1,6 @@
 //! What the workloads of both ports have in common.
 
-use zabkeeper_core::api::Path;
+use zabkeeper_tree::api::Path;
 
 pub(crate) const CLIENT_COUNT: usize = 48;
 pub(crate) const PARENT_KEY: &str = "bench";

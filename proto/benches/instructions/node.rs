@@ -5,13 +5,7 @@ use std::hint::black_box;
 use std::mem;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use zabkeeper_core::api::{Query, Secret, VerifiedIdentity};
 use zabkeeper_core::replica::{ClientOutput, Input, Outputs, Replica};
-use zabkeeper_core::service::{
-    ClientFault, InboundRequest, Limits, NextRequest, NodeBacklog, Reply, Service,
-    SocketReadResult, SocketWriteResult, Transport,
-};
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{
     ConnId, Incarnation, Micros, NodeId, Now, RequestId, Version, slot_index,
 };
@@ -20,6 +14,12 @@ use zabkeeper_core::zab::{
 };
 use zabkeeper_proto::frame::{self, Kind};
 use zabkeeper_proto::{ReplyEncoder, client, peer, record};
+use zabkeeper_tree::api::{Query, Secret, VerifiedIdentity};
+use zabkeeper_tree::service::{
+    ClientFault, InboundRequest, Limits, NextRequest, NodeBacklog, Reply, Service,
+    SocketReadResult, SocketWriteResult, Transport,
+};
+use zabkeeper_tree::store::Store;
 use zabkeeper_zookeeper::{Codec, Decoded};
 
 /// What a node sends to another node.

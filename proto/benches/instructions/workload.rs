@@ -5,13 +5,13 @@ use crate::data::{CLIENT_COUNT, PARENT_KEY, VALUE, key_path};
 use crate::node::ClientPort;
 use crate::zookeeper::ZooKeeperClients;
 use crate::zookeeper_workload::ZooKeeperWorkload;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Payload, ReadLevel, Rng};
+use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
+use zabkeeper_tree::api::{
     AccessCommand, AccessMode, AccessName, AccessResponse, Check, Command, ExpectedState, Grant,
     Op, ParentPolicy, Path, Permission, Query, RequestResult, Response, Step, Txn,
     VerifiedIdentity, Watch, WatchScope, WatchStatus,
 };
-use zabkeeper_core::types::{Payload, ReadLevel, Rng};
-use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
 
 const KEYS_PER_SETUP_TXN: usize = 100;
 

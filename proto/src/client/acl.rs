@@ -1,7 +1,7 @@
 //! Converts ACLs between the core's types and the wire types.
 
 use crate::wire;
-use zabkeeper_core::api::{Acl, AclEntry, Permissions, ZkId};
+use zabkeeper_tree::api::{Acl, AclEntry, Permissions, ZkId};
 
 impl From<&Acl> for wire::Acl {
     fn from(acl: &Acl) -> Self {

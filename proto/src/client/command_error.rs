@@ -3,7 +3,7 @@
 use crate::convert::unknown_variant;
 use crate::error::DecodeError;
 use crate::wire;
-use zabkeeper_core::api::CommandError;
+use zabkeeper_tree::api::CommandError;
 
 #[deny(clippy::wildcard_enum_match_arm)]
 pub(crate) fn command_error_to_wire(error: CommandError) -> i32 {

@@ -3,8 +3,8 @@
 use crate::convert::{decode_required, payload_from_wire, payload_to_wire};
 use crate::error::DecodeError;
 use crate::wire;
-use zabkeeper_core::api::{AclRef, KeyValue, Owner, Path, Stat};
 use zabkeeper_core::types::{Revision, SessionId, WallTime};
+use zabkeeper_tree::api::{AclRef, KeyValue, Owner, Path, Stat};
 
 impl From<Stat> for wire::Stat {
     fn from(stat: Stat) -> Self {

@@ -9,11 +9,11 @@ use crate::convert::{
 };
 use crate::error::DecodeError;
 use crate::wire;
-use zabkeeper_core::api::{
-    Acl, CommandError, KeyValue, Page, RequestResult, Response, WriteResult,
-};
 use zabkeeper_core::types::Revision;
 use zabkeeper_core::zab::Status;
+use zabkeeper_tree::api::{
+    Acl, CommandError, KeyValue, Page, RequestResult, Response, WriteResult,
+};
 
 /// The reply to a [`ClientRequest`](super::ClientRequest). A node answers the requests of a connection in order. Only a
 /// watch gets more than one reply.

@@ -89,7 +89,7 @@ mod tests {
     use crate::frame::{self, Kind};
     use crate::strategies;
     use proptest::prelude::*;
-    use zabkeeper_core::api::{RequestResult, Response};
+    use zabkeeper_tree::api::{RequestResult, Response};
 
     proptest! {
         #[test]

@@ -4,8 +4,8 @@ use crate::client::{access, sessions, watches};
 use crate::convert::{decode_required, payload_from_wire, payload_to_wire, unknown_variant};
 use crate::error::DecodeError;
 use crate::wire;
-use zabkeeper_core::api::{Command, Op, Path, Query, SessionCommand};
 use zabkeeper_core::types::{Micros, ReadLevel, Revision, SessionId};
+use zabkeeper_tree::api::{Command, Op, Path, Query, SessionCommand};
 
 /// A client's request.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -3,11 +3,11 @@
 use crate::convert::{decode_node_id, decode_required, unknown_variant};
 use crate::error::DecodeError;
 use crate::wire;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Micros, Revision, SessionId, WallTime};
+use zabkeeper_tree::api::{
     AccessName, Attachment, MAX_SESSION_MILLIS, MAX_SESSIONS_PER_LOOKUP, MIN_SESSION_MILLIS,
     Secret, SessionClient, SessionCommand, SessionError, SessionInfo, SessionSeq,
 };
-use zabkeeper_core::types::{Micros, Revision, SessionId, WallTime};
 
 /// Converts a session command to its protobuf form, which is part of a write request.
 #[deny(clippy::wildcard_enum_match_arm)]

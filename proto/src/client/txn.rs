@@ -4,11 +4,11 @@ use crate::client::command_error::{command_error_from_wire, command_error_to_wir
 use crate::convert::{decode_repeated, payload_from_wire, payload_to_wire, unknown_variant};
 use crate::error::DecodeError;
 use crate::wire;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::Revision;
+use zabkeeper_tree::api::{
     Check, CreateMode, ExpectedState, KeyValue, ParentPolicy, Path, Step, StepResult, Txn,
     TxnFailure, TxnResult,
 };
-use zabkeeper_core::types::Revision;
 
 fn path_to_wire(path: &Path) -> String {
     path.as_str().to_owned()

@@ -3,10 +3,10 @@
 use crate::convert::{decode_repeated, payload_from_wire, payload_to_wire};
 use crate::error::DecodeError;
 use crate::wire;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::Revision;
+use zabkeeper_tree::api::{
     Effect, Path, Query, RevisionChanges, Watch, WatchReport, WatchScope, WatchStatus,
 };
-use zabkeeper_core::types::Revision;
 
 /// Converts a watch to its protobuf form, which is part of a read request.
 pub(crate) fn watch_to_wire(watch: &Watch, after: Option<Revision>) -> wire::Watch {

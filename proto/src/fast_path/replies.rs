@@ -7,8 +7,8 @@
 
 use crate::fast_path::small_buf::{SmallBuf, delimited_len, uint64_field_len};
 use prost::encoding::encoded_len_varint;
-use zabkeeper_core::api::{KeyValue, Owner, Stat};
 use zabkeeper_core::types::Revision;
+use zabkeeper_tree::api::{KeyValue, Owner, Stat};
 
 /// Appends the reply to a successful write.
 pub(crate) fn encode_write_reply(id: u64, revision: Revision, stat: &Stat, out: &mut Vec<u8>) {
@@ -92,8 +92,8 @@ mod tests {
     use crate::frame::{self, Kind};
     use crate::{strategies, wire};
     use proptest::prelude::*;
-    use zabkeeper_core::api::{AclRef, KeyValue, Owner, Path, RequestResult, Response, Stat};
     use zabkeeper_core::types::{Revision, WallTime};
+    use zabkeeper_tree::api::{AclRef, KeyValue, Owner, Path, RequestResult, Response, Stat};
 
     fn check_against_prost(reply: &ClientReply) {
         let (mut bytes, mut expected) = (Vec::new(), Vec::new());

@@ -61,7 +61,7 @@ mod tests {
     use crate::{strategies, wire};
     use proptest::prelude::*;
     use prost::Message as _;
-    use zabkeeper_core::api::{AccessCommand, Command, Op};
+    use zabkeeper_tree::api::{AccessCommand, Command, Op};
 
     fn expected_element_count(op: &Op) -> usize {
         match op {

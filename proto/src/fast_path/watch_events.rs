@@ -8,8 +8,8 @@ use crate::wire;
 use prost::encoding::{WireType, encode_key, encode_varint, uint64};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use zabkeeper_core::api::{RequestResult, Response, RevisionChanges, WatchReport, WatchStatus};
 use zabkeeper_core::types::Revision;
+use zabkeeper_tree::api::{RequestResult, Response, RevisionChanges, WatchReport, WatchStatus};
 
 /// Field number of `ClientReply.changes`.
 const CHANGES_TAG: u32 = 19;
@@ -112,7 +112,7 @@ mod tests {
     use crate::client::encode_reply;
     use crate::strategies;
     use proptest::prelude::*;
-    use zabkeeper_core::api::{Effect, Path};
+    use zabkeeper_tree::api::{Effect, Path};
 
     #[test]
     fn a_backlog_of_several_messages_is_encoded_once() {

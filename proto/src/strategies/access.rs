@@ -4,12 +4,12 @@ use super::values::{any_u64, revision};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::Revision;
+use zabkeeper_tree::api::{
     AccessCommand, AccessError, AccessMode, AccessName, AccessQuery, AccessResponse,
     Authentication, CallerId, Explanation, Grant, Path, Permission, RoleInfo, Token, TokenDigest,
     UserId, UserInfo,
 };
-use zabkeeper_core::types::Revision;
 
 fn name() -> impl Strategy<Value = AccessName> + Clone {
     "[a-z0-9](-?[a-z0-9]){0,4}".prop_filter_map("a name", |text| AccessName::parse(&text).ok())

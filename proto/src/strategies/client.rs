@@ -8,14 +8,14 @@ use crate::client::{ClientReply, ClientRequest};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Micros, ReadLevel, Revision, SessionId, WallTime};
+use zabkeeper_tree::api::{
     Attachment, Check, Command, CommandError, CreateMode, Effect, ExpectedState, KeyValue,
     MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Op, Owner, Page, ParentPolicy, Path, Query,
     RequestResult, Response, RevisionChanges, Secret, SessionCommand, SessionError, SessionInfo,
     SessionSeq, Stat, Step, StepResult, Txn, TxnFailure, TxnResult, Watch, WatchReport, WatchScope,
     WatchStatus, WriteResult,
 };
-use zabkeeper_core::types::{Micros, ReadLevel, Revision, SessionId, WallTime};
 
 /// A path, which may be the root.
 pub fn path() -> impl Strategy<Value = Path> + Clone {

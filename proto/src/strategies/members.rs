@@ -7,12 +7,12 @@ use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
 use std::sync::Arc;
-use zabkeeper_core::api::{DiagnosticRequest, DiagnosticTarget, OperatorRequest};
 use zabkeeper_core::types::{ChangeId, ClusterId, Txid, Version};
 use zabkeeper_core::zab::{
     Addresses, AdminRequest, ChangeOutcome, ChangeRecord, ChangeRequest, ChangeStage, ChangeStatus,
     ChangeStep, Member, MemberChanges, MemberKind, Membership, TargetRole,
 };
+use zabkeeper_tree::api::{DiagnosticRequest, DiagnosticTarget, OperatorRequest};
 
 fn change_id() -> impl Strategy<Value = ChangeId> + Clone {
     any_u64().prop_map(ChangeId::new)

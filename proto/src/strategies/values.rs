@@ -3,12 +3,12 @@
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
-use zabkeeper_core::api::Refusal;
 use zabkeeper_core::types::{
     BootToken, Digest, Epoch, Incarnation, Micros, NodeId, Payload, Revision, Txid, Version,
     VersionRange, WallTime,
 };
 use zabkeeper_core::zab::{BootTokens, Position, RecordedToken};
+use zabkeeper_tree::api::Refusal;
 
 /// Simulates damage during transmission: overwrites the bytes with `replacement`, starting at
 /// position `at`.

@@ -7,12 +7,12 @@ use crate::frame::{self, Kind};
 use crate::{DecodeError, client, peer, record, wire};
 use prost::Message as _;
 use std::assert_matches;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{ReadLevel, Revision, Version};
+use zabkeeper_core::zab::{Message, SUPPORTED_VERSIONS};
+use zabkeeper_tree::api::{
     AccessQuery, CallerId, Command, CommandError, Op, Path, PathError, Query, Refusal,
     RequestResult, Response, VerifiedIdentity,
 };
-use zabkeeper_core::types::{ReadLevel, Revision, Version};
-use zabkeeper_core::zab::{Message, SUPPORTED_VERSIONS};
 
 const FIRST_TXID: wire::Txid = wire::Txid { epoch: 1, counter: 1 };
 const ZERO_TXID: wire::Txid = wire::Txid { epoch: 0, counter: 0 };

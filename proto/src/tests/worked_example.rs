@@ -3,10 +3,10 @@
 use super::encode_to_vec;
 use crate::client::{self, ClientReply, ClientRequest};
 use crate::frame::{self, Kind};
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Revision, SessionId, WallTime};
+use zabkeeper_tree::api::{
     Attachment, Command, Op, Path, RequestResult, Response, SessionSeq, Stat,
 };
-use zabkeeper_core::types::{Revision, SessionId, WallTime};
 
 /// The bytes in the code block after `heading` in the document. Each line contains hexadecimal
 /// digits, two spaces and a comment.

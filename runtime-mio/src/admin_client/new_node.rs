@@ -7,8 +7,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 use zabkeeper_client::parts::tls::TlsFailure;
 use zabkeeper_client::parts::{Connector, StatusError, is_misconfiguration};
-use zabkeeper_core::api::{OperatorRequest, Refusal, RequestResult, Response};
 use zabkeeper_core::zab::Membership;
+use zabkeeper_tree::api::{OperatorRequest, Refusal, RequestResult, Response};
 
 /// Queries a node that is waiting to be added to an ensemble. Returns a membership whose only
 /// member is the queried node. Retries for up to `timeout`, because the node may still be starting.

@@ -16,8 +16,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
-use zabkeeper_core::api::{Op, Path, Query, RequestResult};
 use zabkeeper_core::types::ReadLevel;
+use zabkeeper_tree::api::{Op, Path, Query, RequestResult};
 
 const MAX_BUFFERED_BACKUP_PARTS: usize = 2;
 /// Time limit for the client to accept a part. Without a limit, a stalled client could make the

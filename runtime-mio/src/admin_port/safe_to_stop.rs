@@ -9,9 +9,9 @@ use hyper::StatusCode;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use zabkeeper_core::api::DiagnosticTarget;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{HealthIssue, Status};
+use zabkeeper_tree::api::DiagnosticTarget;
 
 /// Maximum lag, in log entries, at which a follower still counts as up to date.
 const MAX_LAG_ENTRIES: u64 = 10_000;

@@ -10,12 +10,12 @@ use hyper::StatusCode;
 use hyper::body::Incoming;
 use serde_json::{Value, json};
 use std::time::Duration;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::Revision;
+use zabkeeper_core::zab::Limits;
+use zabkeeper_tree::api::{
     Command, MAX_LARGE_VALUE_BYTES, Op, Refusal, RequestResult, Response, TxnFailure,
     UNDELETE_FEATURE_LEVEL, UndeleteKey,
 };
-use zabkeeper_core::types::Revision;
-use zabkeeper_core::zab::Limits;
 
 pub(super) const UNDELETE_PATH: &str = "/v1/undelete";
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);

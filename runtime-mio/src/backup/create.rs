@@ -11,7 +11,6 @@ use std::task::Poll;
 use std::time::{SystemTime, UNIX_EPOCH};
 use zabkeeper_core::replica::SaveError;
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::ImportedTree;
 use zabkeeper_core::types::{
     BootToken, ClusterId, ConnId, Digest, Epoch, Incarnation, NodeId, Revision, Txid, Version,
     WallTime,
@@ -20,6 +19,7 @@ use zabkeeper_core::zab::{
     Addresses, EpochPromise, LogBase, Member, MemberChanges, Membership, Position, Record,
     SnapshotItem,
 };
+use zabkeeper_tree::store::ImportedTree;
 
 /// If the saved revision is higher than the clock (in microseconds since 1970), the new ensemble
 /// begins this many revisions after the saved one.

@@ -11,9 +11,9 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ClusterId, NodeId, Revision};
 use zabkeeper_core::zab::Membership;
+use zabkeeper_tree::store::Store;
 
 /// The remaining nodes of an ensemble, with the data in their directories.
 pub struct EnsembleRecovery {

@@ -10,9 +10,9 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Epoch, Incarnation, NodeId, Revision, Txid, Version};
 use zabkeeper_core::zab::{Membership, Position};
+use zabkeeper_tree::store::Store;
 
 /// The data directory of a stopped node. The node cannot start while this value exists.
 pub struct StoppedNode {

@@ -6,9 +6,9 @@ use super::format::{
 use super::header::BackupHeader;
 use std::io::{self, Write};
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::{ImportedTree, Store};
 use zabkeeper_core::types::ConnId;
 use zabkeeper_core::zab::SnapshotItem;
+use zabkeeper_tree::store::{ImportedTree, Store};
 
 /// Approximate size of a block of elements in [`write_tree`].
 const BLOCK_BYTES: usize = 1 << 20;

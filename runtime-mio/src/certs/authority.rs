@@ -22,7 +22,7 @@ use std::fmt;
 use std::path::Path;
 use x509_parser::parse_x509_certificate;
 use zabkeeper_client::parts::tls::{CertificateInfo, authority_name};
-use zabkeeper_core::api::AccessName;
+use zabkeeper_tree::api::AccessName;
 
 /// The CA of an ensemble, with its private key. All keys are on the curve P-256.
 pub struct Authority {

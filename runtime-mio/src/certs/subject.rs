@@ -6,7 +6,7 @@ use rustls::pki_types::ServerName;
 use zabkeeper_client::parts::tls::{
     CertificateInfo, EnsembleName, NameHolder, node_name, user_name,
 };
-use zabkeeper_core::api::AccessName;
+use zabkeeper_tree::api::AccessName;
 
 /// All names that have a meaning for Zabkeeper end with this domain.
 const DOMAIN: &str = "zabkeeper.internal";

@@ -7,9 +7,9 @@ use crate::build_info::describe_outdated_release;
 use crate::tls::TlsStatus;
 use serde_json::{Value, json};
 use std::time::{SystemTime, UNIX_EPOCH};
-use zabkeeper_core::api::AccessMode;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Status;
+use zabkeeper_tree::api::AccessMode;
 
 const SECS_PER_HOUR: u64 = 3600;
 const TO_ZOOKEEPER_TLS: &str = "to ZooKeeper.Tls, and then remove ZooKeeperAddr";

@@ -5,11 +5,11 @@ use super::summary::ClusterStatus;
 use serde::Deserialize;
 use std::time::Duration;
 use zabkeeper_client::parts::Connector;
-use zabkeeper_core::api::{Op, OperatorRequest};
 use zabkeeper_core::types::NodeId;
 use zabkeeper_proto::client::{ClientRequest, encode_request};
 use zabkeeper_proto::frame::Kind;
 use zabkeeper_proto::{StatusDetails, decode_status_details};
+use zabkeeper_tree::api::{Op, OperatorRequest};
 
 /// The part of a node's report that is meant for operators.
 #[derive(Deserialize, Default)]

@@ -4,9 +4,9 @@ use super::error::ConfigError;
 use super::json::{JsonValue, ObjectFields};
 use crate::memory::default_budget_bytes;
 use crate::storage;
-use zabkeeper_core::api::MAX_LARGE_VALUE_BYTES;
 use zabkeeper_core::types::Micros;
 use zabkeeper_core::zab::{Limits, Timeouts};
+use zabkeeper_tree::api::MAX_LARGE_VALUE_BYTES;
 
 /// Minimum value of `PeerBufferBytes`. Lower values are accepted, but raised to this minimum. It
 /// exceeds the flow-control window plus the largest entry, so a leader stops sending to a slow
@@ -66,7 +66,7 @@ impl NetLimits {
 
 impl Default for NetLimits {
     fn default() -> Self {
-        let service_limits = zabkeeper_core::service::Limits::default();
+        let service_limits = zabkeeper_tree::service::Limits::default();
         Self {
             value_bytes: service_limits.max_value_bytes,
             clients: service_limits.max_clients,

@@ -15,11 +15,11 @@ use mio::net::TcpStream;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
-use zabkeeper_core::api::{Op, RequestResult, Response, VerifiedIdentity};
 use zabkeeper_core::replica::Replica;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::{ConnId, Instant};
 use zabkeeper_core::zab::Event;
+use zabkeeper_tree::api::{Op, RequestResult, Response, VerifiedIdentity};
 
 #[derive(Default)]
 pub(super) struct OperatorPort {

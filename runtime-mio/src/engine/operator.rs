@@ -4,8 +4,8 @@ use super::context::Context;
 use crate::event_log;
 use crate::storage::describe_application;
 use std::task::Poll;
-use zabkeeper_core::api::{OperatorRequest, Refusal, RequestResult, Response};
 use zabkeeper_core::zab::{Addresses, AdminRequest, ChangeError, ChangeStep, Membership};
+use zabkeeper_tree::api::{OperatorRequest, Refusal, RequestResult, Response};
 
 /// The result for the operator if a request is not accepted.
 pub(crate) type RejectionResult = Box<RequestResult<Response>>;

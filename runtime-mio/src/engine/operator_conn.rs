@@ -7,13 +7,13 @@ use rustls::StreamOwned;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
 use zabkeeper_client::parts::NoSigpipe;
-use zabkeeper_core::api::{
-    AccessResponse, Authentication, Op, OperatorRequest, Refusal, RequestResult, Response,
-    VerifiedIdentity,
-};
 use zabkeeper_core::types::Revision;
 use zabkeeper_proto::client::{self, ClientReply};
 use zabkeeper_proto::{StatusDetails, encode_status, frame};
+use zabkeeper_tree::api::{
+    AccessResponse, Authentication, Op, OperatorRequest, Refusal, RequestResult, Response,
+    VerifiedIdentity,
+};
 
 /// If more clients connect, the oldest connection is closed.
 pub(crate) const MAX_CONNECTIONS: usize = 128;

@@ -3,12 +3,12 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
-use zabkeeper_core::api::{
+use zabkeeper_core::types::Revision;
+use zabkeeper_tree::api::{
     Acl, AclEntry, KeyValue, Owner, Path, Permissions, SessionClient, SessionInfo, Stat,
     StepResult, TxnResult, ZkId,
 };
-use zabkeeper_core::store::MAX_VALUE_BYTES;
-use zabkeeper_core::types::Revision;
+use zabkeeper_tree::store::MAX_VALUE_BYTES;
 
 /// The JSON fields of a key: its name, its metadata, and `value` or `value_base64`.
 pub fn key_json(entry: &KeyValue) -> Map<String, Value> {

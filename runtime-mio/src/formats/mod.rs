@@ -10,7 +10,7 @@ pub mod txn;
 pub mod watch;
 pub mod words;
 
-use zabkeeper_core::api::Path;
+use zabkeeper_tree::api::Path;
 
 /// Parses a key. An empty key is an error, because it usually comes from an unset variable in a
 /// script.

@@ -8,8 +8,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use zabkeeper_core::api::{Check, CreateMode, ExpectedState, ParentPolicy, Path, Step, Txn};
 use zabkeeper_core::types::{Payload, Revision};
+use zabkeeper_tree::api::{Check, CreateMode, ExpectedState, ParentPolicy, Path, Step, Txn};
 
 /// The keyword that marks the word before it as a value in base64.
 const BASE64_KEYWORD: &str = "base64";

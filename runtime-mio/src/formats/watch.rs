@@ -2,9 +2,9 @@
 
 use super::json::insert_value;
 use serde_json::{Map, Value, json};
-use zabkeeper_core::api::{Effect, KeyValue, Path};
-use zabkeeper_core::client::Position;
 use zabkeeper_core::types::Revision;
+use zabkeeper_tree::api::{Effect, KeyValue, Path};
+use zabkeeper_tree::client::Position;
 
 /// A change of a key, or its current value.
 #[derive(Clone, Debug)]

@@ -1,7 +1,7 @@
 //! The access mode, for threads that need it even while the event loop is blocked.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use zabkeeper_core::api::AccessMode;
+use zabkeeper_tree::api::AccessMode;
 
 #[derive(Debug, Default)]
 pub(super) struct SharedAccessMode {

@@ -3,9 +3,9 @@
 
 use std::sync::mpsc::SyncSender;
 use zabkeeper_core::replica::Replica;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, Digest, Instant, Micros, Version};
 use zabkeeper_core::zab::{Position, SnapshotItem};
+use zabkeeper_tree::store::Store;
 
 /// The id by which the replica identifies the copy for a backup. A copy for another node has the id
 /// of the connection to that node, and no connection has one of the highest ids.

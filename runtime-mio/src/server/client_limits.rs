@@ -4,8 +4,8 @@ use super::client::zookeeper::budgets::MemorySettings;
 use super::start::service_limits;
 use crate::config::ServerOptions;
 use crate::engine::resources;
-use zabkeeper_core::service::{Limits, Service};
 use zabkeeper_core::types::{Micros, RequestId};
+use zabkeeper_tree::service::{Limits, Service};
 
 /// The memory that a watch of a ZooKeeper client needs, with a path of 100 bytes.
 const WATCH_BYTES: usize = 388;

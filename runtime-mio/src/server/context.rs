@@ -1,8 +1,8 @@
 //! The context of an event loop that replicates the tree.
 
 use crate::engine::frontend::AppContext;
-use zabkeeper_core::service::NodeBacklog;
-use zabkeeper_core::store::Store;
+use zabkeeper_tree::service::NodeBacklog;
+use zabkeeper_tree::store::Store;
 
 pub(crate) type Context = AppContext<Store>;
 

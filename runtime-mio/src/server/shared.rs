@@ -11,8 +11,8 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock};
 use std::thread::{self, Thread};
-use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::zab::Limits;
+use zabkeeper_tree::store::MAX_VALUE_BYTES;
 
 /// What the recorder of the history has last reported.
 #[derive(Clone, Copy, Debug, Default)]

@@ -23,10 +23,10 @@ use crate::tls::ZooKeeperTls;
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
-use zabkeeper_core::service::{Limits, Service};
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Incarnation, Instant, RequestId};
 use zabkeeper_core::zab::Position;
+use zabkeeper_tree::service::{Limits, Service};
+use zabkeeper_tree::store::Store;
 use zabkeeper_zookeeper::CodecConfig;
 
 pub(super) fn prepare(

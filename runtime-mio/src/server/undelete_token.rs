@@ -19,7 +19,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::OnceLock;
 use subtle::ConstantTimeEq;
-use zabkeeper_core::api::Token;
+use zabkeeper_tree::api::Token;
 
 /// The name of the token's file in the data directory.
 pub const UNDELETE_TOKEN_FILE: &str = "undelete-token";

@@ -2,7 +2,7 @@
 
 use super::settings::is_exact_name;
 use zabkeeper_client::parts::tls::node_name;
-use zabkeeper_core::api::{AccessName, VerifiedIdentity};
+use zabkeeper_tree::api::{AccessName, VerifiedIdentity};
 
 /// All names that Zabkeeper defines end with it.
 pub(super) const RESERVED_SUFFIX: &str = ".zabkeeper.internal";

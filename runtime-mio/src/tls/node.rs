@@ -17,8 +17,8 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use zabkeeper_client::parts::Connector;
 use zabkeeper_client::parts::tls::DialConfig;
-use zabkeeper_core::api::VerifiedIdentity;
 use zabkeeper_proto::TlsMode;
+use zabkeeper_tree::api::VerifiedIdentity;
 
 /// The current certificate and mode of a node. [`TlsConfig::open`](super::TlsConfig::open) returns
 /// it.

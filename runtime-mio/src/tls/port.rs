@@ -8,7 +8,7 @@ use crate::net::PortClass;
 use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use std::sync::Arc;
-use zabkeeper_core::api::VerifiedIdentity;
+use zabkeeper_tree::api::VerifiedIdentity;
 
 /// The TLS of one port.
 #[derive(Clone)]

@@ -4,8 +4,8 @@ use super::error::TlsError;
 use super::quorum_settings::QuorumSettings;
 use std::path::PathBuf;
 use std::time::Duration;
-use zabkeeper_core::api::AccessName;
 use zabkeeper_proto::TlsMode;
+use zabkeeper_tree::api::AccessName;
 
 pub(super) const DEFAULT_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) const MIN_RELOAD_INTERVAL: Duration = Duration::from_millis(10);

@@ -23,9 +23,9 @@ use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 use zabkeeper_client::parts::Connector;
 use zabkeeper_client::parts::tls::provider;
-use zabkeeper_core::api::{Op, Refusal, RequestResult, VerifiedIdentity};
 use zabkeeper_core::types::{ConnId, NodeId};
 use zabkeeper_core::zab::{Member, Membership};
+use zabkeeper_tree::api::{Op, Refusal, RequestResult, VerifiedIdentity};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Keeps the reload thread out of tests that reload by themselves.

@@ -11,7 +11,7 @@ use rustls::{AlertDescription, CertificateError, DistinguishedName, Error};
 use std::sync::Arc;
 use std::time::Duration;
 use zabkeeper_client::parts::tls::{CertificateInfo, Roots};
-use zabkeeper_core::api::VerifiedIdentity;
+use zabkeeper_tree::api::VerifiedIdentity;
 
 #[derive(Debug)]
 pub(super) enum Trust {

@@ -14,7 +14,7 @@ use x509_parser::parse_x509_certificate;
 use x509_parser::prelude::X509Version;
 use x509_parser::public_key::PublicKey;
 use zabkeeper_client::parts::tls::provider;
-use zabkeeper_core::api::VerifiedIdentity;
+use zabkeeper_tree::api::VerifiedIdentity;
 
 pub(super) const MIN_RSA_KEY_BITS: usize = 2048;
 

@@ -9,12 +9,12 @@ use crate::support::{
 use std::assert_matches;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
-use zabkeeper_core::api::{Op, OperatorRequest, RequestResult, Response};
 use zabkeeper_core::types::{Epoch, Incarnation, NodeId, Round, Txid, Version};
 use zabkeeper_core::zab::{
     BootTokens, Candidate, Message, MisaddressedVotes, PeerState, ReplayStamp, Vote,
 };
 use zabkeeper_proto::{Datagram, client, encode_datagram, frame, peer};
+use zabkeeper_tree::api::{Op, OperatorRequest, RequestResult, Response};
 
 /// Invalid messages, each with the name of the counter that it increments. The prefix of the
 /// counter names, which identifies the port, is omitted.

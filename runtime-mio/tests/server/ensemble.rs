@@ -12,13 +12,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use zabkeeper_core::api::{Refusal, RequestResult, Response};
 use zabkeeper_core::types::{Epoch, Micros, NodeId, Txid};
 use zabkeeper_core::zab::{Member, Membership, Rejection, RoleStatus};
 use zabkeeper_proto::{Datagram, encode_datagram};
 use zabkeeper_runtime_mio::config::ServerConfig;
 use zabkeeper_runtime_mio::metrics::{Counter, Timer};
 use zabkeeper_runtime_mio::server::{Handle, Server, Sockets, StartError};
+use zabkeeper_tree::api::{Refusal, RequestResult, Response};
 
 #[test]
 fn writes_through_any_node_are_readable_on_all_nodes() {

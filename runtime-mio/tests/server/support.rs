@@ -9,13 +9,13 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
-use zabkeeper_core::api::{Command, Op, Path, Query, RequestResult, Response};
 use zabkeeper_core::types::{Micros, NodeId, ReadLevel, Revision, Txid};
 use zabkeeper_core::zab::{Member, Membership, RoleStatus, Timeouts};
 use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
 use zabkeeper_proto::frame;
 use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions, ZooKeeperConfig};
 use zabkeeper_runtime_mio::server::{Server, Sockets};
+use zabkeeper_tree::api::{Command, Op, Path, Query, RequestResult, Response};
 
 /// Time limit for every step of a test. It is long enough for a slow machine.
 pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(30);

@@ -8,12 +8,12 @@ use crate::zookeeper_client::{ZkClient, create_request, send_word, set_request};
 use std::assert_matches;
 use std::io::Write;
 use std::net::TcpListener;
-use zabkeeper_core::api::{self, RequestResult, ZkError, ZkEventKind};
-use zabkeeper_core::client::WatchEvent;
 use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::client::{ClientOptions, WatchStream};
 use zabkeeper_runtime_mio::config::{ServerOptions, Whitelist, ZooKeeperConfig};
 use zabkeeper_runtime_mio::server::{Server, Sockets};
+use zabkeeper_tree::api::{self, RequestResult, ZkError, ZkEventKind};
+use zabkeeper_tree::client::WatchEvent;
 use zabkeeper_zookeeper::client::{
     AclItem, ConnectRequest, Create, CreateFlags, Request, Response,
 };

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
-use zabkeeper_core::api::ZkEventKind;
+use zabkeeper_tree::api::ZkEventKind;
 use zabkeeper_zookeeper::client::{
     ConnectRequest, ConnectResponse, Create, CreateFlags, Event, ReplyHeader, Request, Response,
 };

@@ -8,13 +8,13 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::Duration;
-use zabkeeper_core::api::{Op, RequestResult, Response};
-use zabkeeper_core::client::{
-    Action, Client, ClientConnection, Config, Event, HANDSHAKE_TIMEOUT, ReplyAction,
-};
 use zabkeeper_core::types::{ConnId, Instant, Micros, RequestId, Rng, RngExt};
 use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
 use zabkeeper_proto::frame::{self, Kind};
+use zabkeeper_tree::api::{Op, RequestResult, Response};
+use zabkeeper_tree::client::{
+    Action, Client, ClientConnection, Config, Event, HANDSHAKE_TIMEOUT, ReplyAction,
+};
 
 /// Number of keys that are used at the same time. Clients regularly switch to new keys, so that the
 /// history of each key is short enough for the linearizability search.

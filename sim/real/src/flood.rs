@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
-use zabkeeper_core::api::Op;
 use zabkeeper_core::types::{Rng, RngExt};
 use zabkeeper_proto::client::{ClientRequest, encode_request};
+use zabkeeper_tree::api::Op;
 
 /// Behaviour of the clients in a flood.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -93,9 +93,9 @@ fn flood_payload(kind: FloodKind) -> Vec<u8> {
     match kind {
         FloodKind::Idle => {}
         FloodKind::HalfSent => {
-            let path = zabkeeper_core::api::Path::parse("flood").expect("a plain segment");
+            let path = zabkeeper_tree::api::Path::parse("flood").expect("a plain segment");
             let value = vec![0; 1 << 20].into();
-            let op = Op::Write(zabkeeper_core::api::Command::Set { path, value });
+            let op = Op::Write(zabkeeper_tree::api::Command::Set { path, value });
             encode_request(&ClientRequest { id: 1, timeout_ms: 1_000, op }, &mut bytes);
             bytes.truncate(bytes.len() - 1);
         }

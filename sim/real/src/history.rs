@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
-use zabkeeper_core::api::{Op, RequestResult, Response};
+use zabkeeper_tree::api::{Op, RequestResult, Response};
 
 /// Operation of a request on a single key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -13,8 +13,8 @@ use super::sessions::is_same_response;
 use crate::clients::history::{CallHistory, ClientCall};
 use crate::plan::op::OpKind;
 use crate::violation::{CheckResult, ensure, fail};
-use zabkeeper_core::api::{RequestResult, Response};
 use zabkeeper_core::types::Revision;
+use zabkeeper_tree::api::{RequestResult, Response};
 
 /// Checks a node's answer to a call.
 pub fn check_response(

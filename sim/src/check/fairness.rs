@@ -4,11 +4,11 @@
 use crate::violation::{CheckResult, ensure};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use zabkeeper_core::api::{AccessMode, Command, Permission, Query, Response, Step};
 use zabkeeper_core::replica::{ClientRequest, Request};
-use zabkeeper_core::service::Service;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::RequestId;
+use zabkeeper_tree::api::{AccessMode, Command, Permission, Query, Response, Step};
+use zabkeeper_tree::service::Service;
+use zabkeeper_tree::store::Store;
 
 /// Checks that no connection waits for a small part of the memory that is still free.
 pub fn check_small_requests_get_memory(service: &Service) -> CheckResult {

@@ -17,16 +17,16 @@ use crate::violation::{CheckResult, ensure, fail};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
-use zabkeeper_core::api::{
-    ACCESS_FEATURE_LEVEL, AccessDenial, CallerId, Command, DERIVED_PASSWORDS_FEATURE_LEVEL, Effect,
-    KeyValue, Path, Query, Response, UNDELETE_FEATURE_LEVEL, ZkCommand, ZkOp,
-};
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Digest, Epoch, NodeId, Payload, Revision, Txid, Version};
 use zabkeeper_core::zab::{
     Entry, EntryBody, Membership, Position, RecordedToken, RequestOrigin, Status,
 };
+use zabkeeper_tree::api::{
+    ACCESS_FEATURE_LEVEL, AccessDenial, CallerId, Command, DERIVED_PASSWORDS_FEATURE_LEVEL, Effect,
+    KeyValue, Path, Query, Response, UNDELETE_FEATURE_LEVEL, ZkCommand, ZkOp,
+};
+use zabkeeper_tree::store::Store;
 
 pub(crate) const DIGEST_CHECK: &str = "StateDigest (21)";
 
@@ -504,8 +504,8 @@ fn is_session_command(encoded: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::api::{Secret, SessionCommand};
     use zabkeeper_core::types::ClusterId;
+    use zabkeeper_tree::api::{Secret, SessionCommand};
 
     #[test]
     fn session_commands_are_recognised_by_their_tag() {

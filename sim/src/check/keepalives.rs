@@ -4,9 +4,9 @@
 use crate::violation::{CheckResult, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
-use zabkeeper_core::api::Command;
 use zabkeeper_core::types::{NodeId, SessionId};
 use zabkeeper_core::zab::Message;
+use zabkeeper_tree::api::Command;
 
 /// The sessions that each follower has reported on its current connection to a leader.
 #[derive(Debug, Default)]

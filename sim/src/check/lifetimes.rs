@@ -5,9 +5,9 @@ use crate::plan::options::DRIFT_DIVISOR;
 use crate::violation::{CheckResult, ensure};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use zabkeeper_core::api::{Command, KeyValue, Owner, Path, Step};
 use zabkeeper_core::types::{NodeId, Revision, Txid};
 use zabkeeper_core::zab::Entry;
+use zabkeeper_tree::api::{Command, KeyValue, Owner, Path, Step};
 
 /// Records when each entry was proposed, and since when each process can measure the ages of keys.
 /// A process can measure the age of a key only if it had already caught up with all committed

@@ -9,7 +9,7 @@ use crate::clients::history::CallHistory;
 use crate::plan::op::{FIRST_TXN_KEY, OpKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
-use zabkeeper_core::api::{CommandError, RequestResult, Response};
+use zabkeeper_tree::api::{CommandError, RequestResult, Response};
 
 /// Call on one key, with the times and the result that its client observed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

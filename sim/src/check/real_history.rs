@@ -8,9 +8,9 @@ use crate::clients::history::CallHistory;
 use crate::plan::op::{FIRST_TXN_KEY, OpKind, PlannedOp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Debug, Write};
-use zabkeeper_core::api::{Op, RequestResult, Response};
 use zabkeeper_core::types::Revision;
 use zabkeeper_sim_real::{HistoryChecker, RequestKind, WorkloadRequest};
+use zabkeeper_tree::api::{Op, RequestResult, Response};
 
 /// Maximum number of states that the linearizability search visits for each key.
 const MAX_SEARCH_STATES: usize = 300_000;
@@ -225,7 +225,7 @@ fn complete_observed_writes(key_ops: &mut [KeyOp]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::api::{CommandError, KeyValue, Refusal, Stat};
+    use zabkeeper_tree::api::{CommandError, KeyValue, Refusal, Stat};
 
     fn value_response(call: usize) -> Response {
         let value = Some(commands::unique_value(call, 0));

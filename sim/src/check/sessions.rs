@@ -7,13 +7,13 @@ use crate::variants::unknown_variant;
 use crate::violation::{CheckResult, ensure, fail};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Revision, SessionId, Txid};
+use zabkeeper_core::zab::Entry;
+use zabkeeper_tree::api::{
     Attachment, Command, Effect, KeyValue, Owner, Path, Query, Response, Secret, SessionCommand,
     SessionError, SessionSeq, Stat, StepResult, TxnResult, ZkCommand, ZkResponse, session_password,
 };
-use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{Revision, SessionId, Txid};
-use zabkeeper_core::zab::Entry;
+use zabkeeper_tree::store::Store;
 
 /// Recorded state of all sessions.
 #[derive(Clone, Debug, Default)]

@@ -5,10 +5,10 @@ use crate::model::host::{Host, host_index};
 use crate::violation::{CheckResult, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
-use zabkeeper_core::api::Query;
 use zabkeeper_core::replica::Input;
 use zabkeeper_core::types::{Epoch, Instant, NodeId, Txid};
 use zabkeeper_core::zab::{Action, EntryBody, Event, LeaveReason, Message, Node, Note, Record};
+use zabkeeper_tree::api::Query;
 
 /// The facts from before a step that [`TransferChecker::on_step`] needs.
 #[derive(Clone, Copy, Debug)]

@@ -7,12 +7,12 @@ use crate::violation::{CheckResult, Violation, ensure};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Payload, Revision};
+use zabkeeper_tree::api::{
     Effect, Path, RequestResult, Response, RevisionChanges, Watch, WatchReport, WatchScope,
     WatchStatus,
 };
-use zabkeeper_core::client::WatchEvent;
-use zabkeeper_core::types::{Payload, Revision};
+use zabkeeper_tree::client::WatchEvent;
 
 /// Whether ACLs hide keys from the client of a watch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -3,10 +3,10 @@
 
 use crate::plan::op::{EXPIRING_KEY, FIRST_TXN_KEY, OpKind, PROTECTED_KEYS, PlannedOp};
 use crate::variants::unknown_variant;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::Payload;
+use zabkeeper_tree::api::{
     Check, Command, CreateMode, ExpectedState, ParentPolicy, Path, Query, Response, Step, Txn,
 };
-use zabkeeper_core::types::Payload;
 
 /// Parent of the keys on which ZooKeeper clients set ACLs.
 pub(crate) const PROTECTED_PARENT: &str = "z";

@@ -9,10 +9,10 @@ use crate::model::size;
 use crate::plan::fault::{HostileKind, ZkHostileKind};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
-use zabkeeper_core::api::{Command, VerifiedIdentity};
-use zabkeeper_core::service::{Limits, Service};
 use zabkeeper_core::types::{ConnId, NodeId, RequestId, Revision};
 use zabkeeper_proto::client::ClientRequest;
+use zabkeeper_tree::api::{Command, VerifiedIdentity};
+use zabkeeper_tree::service::{Limits, Service};
 
 /// Client connections of a process.
 #[derive(Debug)]

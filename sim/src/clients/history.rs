@@ -5,8 +5,8 @@ use crate::plan::op::{OpKind, PlannedOp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::panic;
-use zabkeeper_core::api::{CallerId, Command, Op, Query, RequestResult, Response};
 use zabkeeper_core::types::{Micros, Operation, Payload, ReadLevel, Revision};
+use zabkeeper_tree::api::{CallerId, Command, Op, Query, RequestResult, Response};
 
 /// Request of a simulated client, with its times and its result.
 #[derive(Clone, Debug)]

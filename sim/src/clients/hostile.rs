@@ -6,11 +6,11 @@ use crate::plan::Plan;
 use crate::plan::fault::{Fault, HostileKind, PlannedFault, ZkHostileKind};
 use std::fmt::Debug;
 use std::iter;
-use zabkeeper_core::api::{
-    self, Command, ExpectedState, Op, ParentPolicy, Path, Query, Step, Txn, Watch, WatchScope,
-};
 use zabkeeper_core::types::{ReadLevel, Revision};
 use zabkeeper_proto::client::ClientRequest;
+use zabkeeper_tree::api::{
+    self, Command, ExpectedState, Op, ParentPolicy, Path, Query, Step, Txn, Watch, WatchScope,
+};
 
 /// Size in bytes of a value that many clients watch. It fits into the quarter of most budgets that
 /// unreported changes may use.

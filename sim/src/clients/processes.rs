@@ -9,11 +9,11 @@ use crate::rng::{RngStream, stream_rng};
 use crate::violation::CheckResult;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
-use zabkeeper_core::api::{Attachment, Secret};
-use zabkeeper_core::client::{
+use zabkeeper_core::types::{ConnId, Instant, Micros, NodeId, RequestId, Rng, SessionId};
+use zabkeeper_tree::api::{Attachment, Secret};
+use zabkeeper_tree::client::{
     AnyClient, ClientConnection, Session as ClientSession, SessionConfig, Watcher,
 };
-use zabkeeper_core::types::{ConnId, Instant, Micros, NodeId, RequestId, Rng, SessionId};
 
 /// All simulated processes that use the production client, by client number.
 #[derive(Debug)]

@@ -8,18 +8,18 @@ use crate::model::size;
 use crate::violation::{CheckResult, ensure, fail};
 use std::collections::BTreeMap;
 use std::slice;
-use zabkeeper_core::api::{
-    Op, Query, RequestResult, Response, Token, TokenDigest, ZkRead, ZkRequest, ZkWatchCounts,
-    ZkWatchKind,
-};
 use zabkeeper_core::replica::Replica;
-use zabkeeper_core::service::{
-    ClientFault, InboundRequest, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport,
-};
-use zabkeeper_core::store::{Store, request_cost};
 use zabkeeper_core::types::{ConnId, Micros, NodeId, Payload, Rng, RngExt};
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::client::ClientReply;
+use zabkeeper_tree::api::{
+    Op, Query, RequestResult, Response, Token, TokenDigest, ZkRead, ZkRequest, ZkWatchCounts,
+    ZkWatchKind,
+};
+use zabkeeper_tree::service::{
+    ClientFault, InboundRequest, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport,
+};
+use zabkeeper_tree::store::{Store, request_cost};
 
 /// Number of request bytes that count as one unit of work. The work of a loop iteration is limited.
 const BYTES_PER_WORK_UNIT: usize = 512;

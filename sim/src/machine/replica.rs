@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use std::any::Any;
 use std::fmt::Debug;
 use std::mem;
-use zabkeeper_core::api::{Query, Response};
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Input, Outputs, Replica, Request};
 use zabkeeper_core::types::{
     EntryMeta, Instant, NodeId, Now, ReplicaResult, RequestId, Revision, Txid,
@@ -17,6 +16,7 @@ use zabkeeper_core::types::{
 use zabkeeper_core::zab::{Action, Node, ProbeResult, Status};
 use zabkeeper_machine::Machine;
 use zabkeeper_machine::adapter::{MachineApp, NoResponse};
+use zabkeeper_tree::api::{Query, Response};
 
 /// Holds back a panic of the machine until the end of the step. The reference has then applied the
 /// same command, and if it panics too, it knows the commands that lead there.

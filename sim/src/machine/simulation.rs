@@ -234,8 +234,8 @@ mod tests {
     use super::*;
     use crate::clients::history::ClientCall;
     use serde::{Deserialize, Serialize};
-    use zabkeeper_core::api::RequestResult;
     use zabkeeper_machine::EntryMeta;
+    use zabkeeper_tree::api::RequestResult;
 
     #[derive(Clone, Default, Debug, PartialEq, Serialize, Deserialize)]
     struct Counter(u64);

@@ -5,13 +5,13 @@ use crate::rng::{RngStream, stream_rng};
 use crate::violation::Violation;
 use std::panic;
 use std::sync::Arc;
-use zabkeeper_core::api::{KeyValue, RequestResult, Response, Stat, StepResult};
 use zabkeeper_core::types::{NodeId, Rng, RngExt, Version, VersionRange};
 use zabkeeper_core::zab::{ForwardedWrite, Message, Record, RequestOrigin, Vote};
 use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
 use zabkeeper_proto::{
     Datagram, DecodeError, decode_datagram, encode_datagram, frame, peer, record,
 };
+use zabkeeper_tree::api::{KeyValue, RequestResult, Response, Stat, StepResult};
 
 /// Protocol versions that a process supports. They are chosen at random at each start, as if the
 /// process ran a different release each time.

@@ -5,9 +5,9 @@ use crate::plan::fault::{FakeHandshake, Fault, FloodKind, VoteForgery};
 use std::fmt::Debug;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use zabkeeper_core::api::{RequestResult, Response};
 use zabkeeper_core::types::{ConnId, NodeId, Txid};
 use zabkeeper_core::zab::{Membership, Vote};
+use zabkeeper_tree::api::{RequestResult, Response};
 
 /// Request to read entries from a disk.
 #[derive(Clone, Copy, Debug)]

@@ -13,9 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use zabkeeper_core::api::Query;
 use zabkeeper_core::replica::{Input, Outputs, Replica};
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{
     ConnId, Incarnation, Instant, NodeId, Now, RequestId, Rng, RngExt, Round, Txid, WallTime,
 };
@@ -23,6 +21,8 @@ use zabkeeper_core::zab::{
     Config, Event, HaltReason, Identity, ItemChange, JournalState, LogBase, Member, Membership,
     Node, ProbeResult, RecoveredState, Status,
 };
+use zabkeeper_tree::api::Query;
+use zabkeeper_tree::store::Store;
 
 /// What the wall clocks show when a run begins.
 pub(crate) const WALL_CLOCK_START_MILLIS: u64 = 1_700_000_000_000;

@@ -6,13 +6,13 @@ use crate::violation::{CheckResult, Violation};
 use std::any::Any;
 use std::fmt::Debug;
 use std::panic::AssertUnwindSafe;
-use zabkeeper_core::api::{Query, RequestResult, Response};
 use zabkeeper_core::replica::Input;
 use zabkeeper_core::types::{
     Digest, EntryMeta, Instant, NodeId, Now, Payload, RequestId, Rng, Txid,
 };
 use zabkeeper_core::zab::{Action, Config, Node, ProbeResult, RecoveredState, Status};
 use zabkeeper_machine::ProposalId;
+use zabkeeper_tree::api::{Query, RequestResult, Response};
 
 /// The wrapper keeps the world unwind safe. A panic ends the run, so nobody sees a broken machine.
 pub(crate) type Boxed<T> = AssertUnwindSafe<Box<T>>;

@@ -3,13 +3,13 @@
 //! exact.
 
 use crate::variants::unknown_variant;
-use zabkeeper_core::api::{
-    Command, KeyValue, Op, Query, RequestResult, Response, StepResult, total_effect_bytes,
-};
 use zabkeeper_core::replica::Request;
 use zabkeeper_core::replica::application::Application as _;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::zab::{Entry, ItemChange, Message, SnapshotItem};
+use zabkeeper_tree::api::{
+    Command, KeyValue, Op, Query, RequestResult, Response, StepResult, total_effect_bytes,
+};
+use zabkeeper_tree::store::Store;
 
 /// Fixed overhead in bytes of each message, record or datagram.
 pub const ITEM_OVERHEAD_BYTES: u64 = 64;

@@ -6,9 +6,9 @@ use super::service::{self, ServiceOptions};
 use super::zookeeper::ZooKeeperOptions;
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
-use zabkeeper_core::client;
 use zabkeeper_core::types::{Micros, NodeId};
 use zabkeeper_core::zab::{Config, Limits, Timeouts};
+use zabkeeper_tree::client;
 
 /// Conditions of a run. They apply until the quiet period at the end, when the faults stop and the
 /// ensemble must recover. Times are in microseconds, and chances in parts per million.
@@ -251,7 +251,7 @@ impl SimOptions {
     }
 
     /// Returns the limits that apply to clients at a node.
-    pub fn service_limits(&self) -> zabkeeper_core::service::Limits {
+    pub fn service_limits(&self) -> zabkeeper_tree::service::Limits {
         let mut limits = service::limits_or_default(self.service.as_ref());
         limits.leader_wait = Micros::new(self.timeouts.hold);
         if let Some(zookeeper) = &self.zookeeper {

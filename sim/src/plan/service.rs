@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
-use zabkeeper_core::service::Limits;
 use zabkeeper_core::types::{Micros, Rng, RngExt};
+use zabkeeper_tree::service::Limits;
 
 /// Values for the [`Limits`] of a node. They are so small that a few clients can reach them. Times
 /// are in microseconds.

@@ -3,9 +3,9 @@
 #![allow(missing_docs, reason = "each function describes its argument")]
 
 use std::fmt::Debug;
-use zabkeeper_core::api::{Command, Query};
 use zabkeeper_core::replica::{Input, Request};
 use zabkeeper_core::zab::{Entry, EntryBody, Event, Message, Note, Record, Vote};
+use zabkeeper_tree::api::{Command, Query};
 
 /// Returns the variant name of an enum value.
 pub fn variant_name(value: &impl Debug) -> String {

@@ -1,9 +1,7 @@
 //! Bulk writes saturate the disks, beside clients that write a few bytes at a time.
 
 use std::env;
-use zabkeeper_core::api::RequestResult;
 use zabkeeper_core::mutants::{self, Mutant};
-use zabkeeper_core::service::Limits;
 use zabkeeper_sim::model::bandwidth::DiskSpeed;
 use zabkeeper_sim::plan::Plan;
 use zabkeeper_sim::plan::bandwidth::Bandwidth;
@@ -12,6 +10,8 @@ use zabkeeper_sim::plan::options::{ClientOptions, SimOptions};
 use zabkeeper_sim::plan::service::ServiceOptions;
 use zabkeeper_sim::plan::zookeeper::ZooKeeperOptions;
 use zabkeeper_sim::world::World;
+use zabkeeper_tree::api::RequestResult;
+use zabkeeper_tree::service::Limits;
 
 const SCALE: usize = 64;
 const SECOND_MICROS: u64 = 1_000_000;

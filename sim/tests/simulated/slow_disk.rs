@@ -1,6 +1,5 @@
 //! One slow disk among three voters and a learner, in simulated time.
 
-use zabkeeper_core::api::RequestResult;
 use zabkeeper_core::mutants::{self, Mutant};
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{HealthIssue, RoleStatus, Status};
@@ -9,6 +8,7 @@ use zabkeeper_sim::plan::fault::{Fault, MemberChange};
 use zabkeeper_sim::plan::op::{OpKind, PlannedOp};
 use zabkeeper_sim::plan::options::SimOptions;
 use zabkeeper_sim::world::World;
+use zabkeeper_tree::api::RequestResult;
 
 const NODES: u32 = 4;
 const SECOND_MICROS: u64 = 1_000_000;

@@ -3,8 +3,8 @@
 use super::key::Key;
 use super::path::{self, Path};
 use super::zookeeper::acl::{Acl, Permissions};
-use crate::types::Payload;
 use alloc::sync::Arc;
+use zabkeeper_core::types::Payload;
 
 /// A change to one key. A command's changes are ordered: a key is created after its parent, and
 /// deleted before its parent.

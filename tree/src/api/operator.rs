@@ -1,7 +1,7 @@
 //! Requests of operators, which concern the ensemble or a node instead of keys.
 
-use crate::types::{Incarnation, NodeId};
-use crate::zab::{Addresses, AdminRequest};
+use zabkeeper_core::types::{Incarnation, NodeId};
+use zabkeeper_core::zab::{Addresses, AdminRequest};
 
 /// A request of an operator to one node. If the node accepts it, the response is the node's status.
 #[derive(Clone, PartialEq, Eq, Debug)]

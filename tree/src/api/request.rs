@@ -11,9 +11,9 @@ use super::watch::Watch;
 use super::zookeeper::read::ZkQuery;
 use super::zookeeper::request::ZkRequest;
 use super::zookeeper::write::ZkCommand;
-use crate::types::{Operation, Payload, ReadLevel, Revision, SessionId};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use zabkeeper_core::types::{Operation, Payload, ReadLevel, Revision, SessionId};
 
 /// A command that changes keys or sessions. `Add` and `Set` create missing parents with empty
 /// values.

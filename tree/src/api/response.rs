@@ -10,10 +10,10 @@ use super::txn::{StepResult, TxnFailure, TxnResult};
 use super::watch::WatchReport;
 use super::zookeeper::acl::Acl;
 use super::zookeeper::response::ZkResponse;
-use crate::zab::Status;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
+use zabkeeper_core::zab::Status;
 
 /// Response to an [`Op`](super::Op).
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -58,7 +58,7 @@ pub enum Response {
     /// and sends only the inner response.
     Audited(Box<(AccessDenial, Self)>),
     /// Like [`Self::Audited`], for a request that an ACL has refused. Only a replica returns this, and
-    /// only after [`Replica::audit_refusals`](crate::replica::Replica::audit_refusals).
+    /// only after [`Replica::audit_refusals`](zabkeeper_core::replica::Replica::audit_refusals).
     AuditedAcl(Box<(AclDenial, Self)>),
     /// The keys that [`Command::Undelete`](super::Command::Undelete) has skipped.
     #[doc(hidden)]
@@ -70,7 +70,7 @@ pub enum Response {
     Acl(Option<Acl>),
     /// Response to [`OperatorRequest::SampleLoad`](super::OperatorRequest::SampleLoad), in JSON.
     #[doc(hidden)]
-    LoadSample(crate::types::Payload),
+    LoadSample(zabkeeper_core::types::Payload),
 }
 
 impl Response {

@@ -1,7 +1,7 @@
 //! How a request ends.
 
-use crate::types::{RefuseReason, ReplicaResult, Revision};
 use alloc::string::String;
+use zabkeeper_core::types::{RefuseReason, ReplicaResult, Revision};
 
 /// The reason why a request was refused. A refused request was not executed, and never will be.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

@@ -1,11 +1,11 @@
 //! Sessions. A session identifies a client across connections. Its state is replicated.
 
 use super::access::name::AccessName;
-use crate::types::{Micros, NodeId, Revision, SessionId, WallTime};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 use core::net::SocketAddr;
+use zabkeeper_core::types::{Micros, NodeId, Revision, SessionId, WallTime};
 
 /// Shortest timeout of a session, in milliseconds. With a shorter timeout, a session could expire
 /// before a node notices that it has lost contact with the leader.

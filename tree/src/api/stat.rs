@@ -1,7 +1,7 @@
 //! Metadata of keys.
 
 use super::path::Path;
-use crate::types::{Payload, Revision, SessionId, WallTime};
+use zabkeeper_core::types::{Payload, Revision, SessionId, WallTime};
 
 /// Condition under which a key is deleted automatically.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]

@@ -4,9 +4,9 @@
 use super::error::CommandError;
 use super::path::Path;
 use super::stat::{KeyValue, Stat};
-use crate::types::{Payload, Revision, Version};
 use alloc::string::String;
 use alloc::vec::Vec;
+use zabkeeper_core::types::{Payload, Revision, Version};
 
 /// A transaction. If all checks hold, it executes the steps in `then`. If not, it executes the
 /// steps in `otherwise`.

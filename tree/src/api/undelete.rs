@@ -2,7 +2,7 @@
 
 use super::path::Path;
 use super::zookeeper::acl::Acl;
-use crate::types::{Payload, Revision, Version};
+use zabkeeper_core::types::{Payload, Revision, Version};
 
 /// First feature level at which keys can be undeleted.
 pub const UNDELETE_FEATURE_LEVEL: Version = Version::new(5);

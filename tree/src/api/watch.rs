@@ -3,9 +3,9 @@
 use super::effects::Effect;
 use super::key::Key;
 use super::path::{Path, is_below, parent_key};
-use crate::types::Revision;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use zabkeeper_core::types::Revision;
 
 /// The changes that a client wants to receive.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

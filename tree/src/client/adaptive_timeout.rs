@@ -4,7 +4,7 @@
 //! a client that gives up too early on a slow node adds to the overload.
 
 use super::types::Config;
-use crate::types::{Instant, Micros};
+use zabkeeper_core::types::{Instant, Micros};
 
 /// Time for which a slow reply extends the timeout.
 const EXTENSION_DURATION: Micros = Micros::millis(10_000);

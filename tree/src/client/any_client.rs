@@ -5,9 +5,9 @@ use super::session::{Session, SessionConfig, session_ended_result};
 use super::sessionless::Client;
 use super::types::{Action, Config, Event};
 use crate::api::{Op, Refusal, Response, SessionError};
-use crate::types::{ConnId, Instant, RequestId};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use zabkeeper_core::types::{ConnId, Instant, RequestId};
 
 /// A client, with or without a session. This is the type that a runtime drives.
 #[derive(Clone, Debug)]

@@ -1,7 +1,7 @@
 //! The pauses between retries.
 
 use super::types::Config;
-use crate::types::{Micros, Rng};
+use zabkeeper_core::types::{Micros, Rng};
 
 /// Exponential backoff with jitter. See [`Config::backoff_min`].
 #[derive(Clone, Copy, Debug)]

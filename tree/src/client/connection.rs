@@ -7,8 +7,8 @@
 //! A client with a token sends it directly before this request, on every connection.
 
 use crate::api::{Op, Query, Refusal, RequestResult, Response, Token, WatchStatus};
-use crate::types::{ClusterId, Micros};
 use alloc::collections::{BTreeSet, VecDeque};
+use zabkeeper_core::types::{ClusterId, Micros};
 
 /// Timeout sent to a node with the first request on a connection. The client itself gives up after
 /// [`Config::connect_timeout`](super::Config::connect_timeout), which is shorter by default.
@@ -214,8 +214,8 @@ impl ClientConnection {
 mod tests {
     use super::*;
     use crate::api::{Path, Watch, WatchReport, WatchScope};
-    use crate::types::{ReadLevel, Revision};
     use alloc::vec::Vec;
+    use zabkeeper_core::types::{ReadLevel, Revision};
 
     fn changes(watch_status: WatchStatus) -> RequestResult<Response> {
         let response = Response::Changes(WatchReport { changes: Vec::new(), status: watch_status });

@@ -1,8 +1,8 @@
 //! Position from which another process can resume a watch.
 
-use crate::types::{ClusterId, Revision};
 use core::fmt;
 use core::str::FromStr;
+use zabkeeper_core::types::{ClusterId, Revision};
 
 /// A position in the history of an ensemble, up to which a process has handled all changes.
 ///

@@ -4,12 +4,12 @@
 
 use super::*;
 use crate::api::{Refusal, RequestResult};
-use crate::types::{ConnId, Instant, Operation, RequestId, Revision};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use proptest::prelude::*;
+use zabkeeper_core::types::{ConnId, Instant, Operation, RequestId, Revision};
 
 mod claims;
 mod credentials;

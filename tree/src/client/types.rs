@@ -1,7 +1,7 @@
 //! Configuration, events and actions of a client.
 
 use crate::api::RequestResult;
-use crate::types::{ConnId, Instant, Micros, RequestId};
+use zabkeeper_core::types::{ConnId, Instant, Micros, RequestId};
 
 /// Maximum number of times that the time limit for connecting is doubled. The client connects to
 /// one endpoint at a time. If the time limit grew further, a single dead node could use up the

@@ -14,9 +14,11 @@ use crate::api::{
     KeyValue, Op, Page, Path, Query, Refusal, RequestResult, Response, RevisionChanges, Watch,
     WatchReport, WatchScope, WatchStatus,
 };
-use crate::types::{ClusterId, ConnId, Instant, Micros, ReadLevel, RequestId, Revision, Rng};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use zabkeeper_core::types::{
+    ClusterId, ConnId, Instant, Micros, ReadLevel, RequestId, Revision, Rng,
+};
 
 /// Maximum silence of a node, in units of [`Config::attempt_timeout`]. After a longer silence, the
 /// watch moves to another node, since working nodes send heartbeats.

@@ -19,8 +19,8 @@ use super::zookeeper::lists::list_growth_bytes;
 use super::zookeeper::requests::ZkInterruption;
 use crate::api::{CallerId, Command, Op, Query, Refusal, RequestResult, ZkQuery, ZkRead};
 use crate::store::MAX_VALUE_BYTES;
-use crate::types::{ConnId, Instant, Operation, ReadLevel, slot_index};
 use alloc::boxed::Box;
+use zabkeeper_core::types::{ConnId, Instant, Operation, ReadLevel, slot_index};
 
 /// Work of measuring a page, in small requests. It also limits the pages per loop iteration that
 /// could outgrow their reservations before the replica reads them.

@@ -8,7 +8,7 @@
 //! lower the rate. Therefore, only the time beyond the fastest recent write counts as queueing.
 
 use super::limits::Limits;
-use crate::types::{Instant, Micros};
+use zabkeeper_core::types::{Instant, Micros};
 
 /// The window shrinks while writes take this much longer than the fastest one. A write can wait for
 /// several flushes, so the margin is twice the fastest write if that lies between these limits.

@@ -4,9 +4,9 @@ use super::Service;
 use super::conn::{ConnPurpose, ServiceLevel};
 use super::transport::{ClientFault, Transport};
 use crate::api::Refusal;
-use crate::types::{ConnId, Instant, Micros};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use zabkeeper_core::types::{ConnId, Instant, Micros};
 
 /// After a sweep has closed this number of connections and watches, it leaves the remaining idle
 /// and slow connections to the next sweep.

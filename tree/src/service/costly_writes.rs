@@ -4,7 +4,7 @@ use super::Service;
 use super::conn::BlockedOn;
 use super::transport::Transport;
 use crate::api::{Command, RequestResult, Response};
-use crate::types::ConnId;
+use zabkeeper_core::types::ConnId;
 
 impl Service {
     pub(super) fn admits_costly_writes(&self) -> bool {

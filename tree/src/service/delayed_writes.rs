@@ -5,8 +5,8 @@
 //! control refuses it. Writes with a caller wait meanwhile, so that all stay in their order.
 
 use crate::api::Command;
-use crate::types::{Instant, RequestId};
 use alloc::collections::VecDeque;
+use zabkeeper_core::types::{Instant, RequestId};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct DelayedWrites {

@@ -1,10 +1,10 @@
 //! Configurable limits for clients. Fixed limits are constants in the modules that use them.
 
 use crate::api::Command;
-use crate::replica::Replica;
 use crate::store::{MAX_PAGE_BYTES, MAX_VALUE_BYTES, Store};
-use crate::types::Micros;
-use crate::zab;
+use zabkeeper_core::replica::Replica;
+use zabkeeper_core::types::Micros;
+use zabkeeper_core::zab;
 
 /// A list can grow between its admission and its execution, and the node must then keep the whole
 /// reply. So only about this many lists of ZooKeeper's clients are in progress, besides the

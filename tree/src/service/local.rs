@@ -12,8 +12,8 @@ use super::transport::{InboundRequest, status_result};
 use crate::api::{
     CallerId, Command, Op, Refusal, RequestResult, Response, UNDELETE_FEATURE_LEVEL, WatchStatus,
 };
-use crate::types::{Instant, ReadLevel, RequestId, Revision};
-use crate::zab::Status;
+use zabkeeper_core::types::{Instant, ReadLevel, RequestId, Revision};
+use zabkeeper_core::zab::Status;
 
 impl Service {
     /// Accepts a request of this process itself. [`Service::next_local_reply`] returns the reply.

@@ -2,8 +2,8 @@
 
 use super::delayed_writes::DelayedWrites;
 use crate::api::{RequestResult, Response};
-use crate::types::RequestId;
 use alloc::collections::{BTreeMap, VecDeque};
+use zabkeeper_core::types::RequestId;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct LocalRequests {

@@ -67,9 +67,7 @@ pub use transport::{
 };
 
 use crate::api::{AccessName, Query, RequestResult, ZkId};
-use crate::replica::ClientRequest;
 use crate::store::WatchFanout;
-use crate::types::{ConnId, ConnTable, Instant, RequestId, Revision, SessionId, slot_index};
 use access::state::ServiceAccess;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -82,6 +80,10 @@ use outbox::ReplicaOutbox;
 use schedule::{MemoryWaiters, SweepSchedule, WriteQueue};
 use slots::ClientSlots;
 use throttle::WriteThrottle;
+use zabkeeper_core::replica::ClientRequest;
+use zabkeeper_core::types::{
+    ConnId, ConnTable, Instant, RequestId, Revision, SessionId, slot_index,
+};
 use zookeeper::availability::ZkAvailability;
 use zookeeper::watches::ZkWatches;
 

@@ -1,10 +1,10 @@
 //! Collects the service's input for the replica, and numbers the requests.
 
 use crate::api::{CallerId, Command, Credential, Query};
-use crate::replica::{ClientRequest, Request};
-use crate::types::{Instant, ReadLevel, RequestId, SessionId};
 use alloc::vec::Vec;
 use core::mem;
+use zabkeeper_core::replica::{ClientRequest, Request};
+use zabkeeper_core::types::{Instant, ReadLevel, RequestId, SessionId};
 
 /// Number of low bits of a request id that contain the connection's slot in the connection table.
 /// The other bits are a counter.

@@ -10,8 +10,8 @@ use super::budget::MAX_UNRESERVED_BYTES;
 use super::conn::{BlockedOn, ReadState, ReceivedRequest};
 use super::limits::NodeBacklog;
 use super::transport::{ClientFault, NextRequest, Transport};
-use crate::types::{ConnId, Instant};
 use core::ops::ControlFlow;
+use zabkeeper_core::types::{ConnId, Instant};
 
 /// A request counts as one unit of work, plus one unit for each full `BYTES_PER_WORK_UNIT` bytes of
 /// its size.

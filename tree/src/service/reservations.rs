@@ -4,7 +4,7 @@
 use super::Service;
 use super::conn::{Conn, MemoryGrantOrder};
 use super::transport::Transport;
-use crate::types::ConnId;
+use zabkeeper_core::types::ConnId;
 
 impl Service {
     /// Grants memory in order as long as there is enough, and then to the connections that may

@@ -5,7 +5,7 @@ use super::conn::ResultAction;
 use super::transport::Transport;
 use crate::api::{Attachment, CallerId, Command, Op, SessionCommand, ZkCommand};
 use crate::store::Resumption;
-use crate::types::ConnId;
+use zabkeeper_core::types::ConnId;
 
 /// True if the request presents the secret of a session.
 pub(super) const fn is_resume(op: &Op) -> bool {

@@ -1,8 +1,8 @@
 //! The order in which connections send and get memory, and the time of their next sweep.
 
 use super::limits::Limits;
-use crate::types::{ConnId, Instant, Micros};
 use alloc::collections::VecDeque;
+use zabkeeper_core::types::{ConnId, Instant, Micros};
 
 /// The connections with something to send.
 #[derive(Clone, Debug, Default)]

@@ -1,9 +1,9 @@
 //! Connection slots. Each client that a node serves holds one. The number of slots for each IP
 //! address is limited.
 
-use crate::types::ConnId;
 use alloc::collections::{BTreeMap, VecDeque};
 use core::net::IpAddr;
+use zabkeeper_core::types::ConnId;
 
 /// By default, a single IP address can hold all but `1 / RESERVED_SLOTS_DIVISOR` of the slots.
 const RESERVED_SLOTS_DIVISOR: usize = 16;

@@ -3,9 +3,9 @@
 use super::Service;
 use super::conn::{BlockedOn, Conn, ReadState, ServiceLevel, ZkConn};
 use super::outbox::conn_slot_of;
-use crate::types::{ConnId, RequestId};
 use alloc::format;
 use alloc::string::String;
+use zabkeeper_core::types::{ConnId, RequestId};
 
 impl Service {
     /// Connection and id of the unanswered request with this request id. The connection is `None`

@@ -2,10 +2,10 @@
 //! touches many keys, like a recursive delete. Every node applies writes in the order of the log, so
 //! a backlog of them would stall the writes of all clients.
 
-use crate::types::{ConnId, Instant, Micros};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::mem;
+use zabkeeper_core::types::{ConnId, Instant, Micros};
 
 /// Time for which a costly write still counts after its client has stopped waiting. The node does
 /// not learn when such a write is applied.

@@ -6,11 +6,13 @@ use crate::api::{
     Command, Op, OperatorRequest, Query, Refusal, RequestResult, Response, SessionClient, Token,
     TokenDigest, ZOOKEEPER_FEATURE_LEVEL, ZkWatchCounts,
 };
-use crate::replica::Replica;
 use crate::store::{AccessTable, AclChanges, Store};
-use crate::types::{ClusterId, ConnId, Instant, Micros, Payload, Revision, SessionId, Version};
-use crate::zab::{RoleStatus, Status};
 use alloc::boxed::Box;
+use zabkeeper_core::replica::Replica;
+use zabkeeper_core::types::{
+    ClusterId, ConnId, Instant, Micros, Payload, Revision, SessionId, Version,
+};
+use zabkeeper_core::zab::{RoleStatus, Status};
 
 /// Longest timeout that a client may set for a request.
 pub(super) const MAX_REQUEST_TIMEOUT: Micros = Micros::millis(3_600_000);

@@ -13,9 +13,9 @@ use super::{Service, WatcherId};
 use crate::api::{
     Effect, Refusal, RequestResult, Response, Watch, WatchReport, WatchStatus, total_effect_bytes,
 };
-use crate::types::{ConnId, Micros, Revision};
 use alloc::string::ToString;
 use alloc::vec::Vec;
+use zabkeeper_core::types::{ConnId, Micros, Revision};
 
 const MAX_WATCHES_PER_CONN: usize = 1024;
 /// Interval of the heartbeats to watches.

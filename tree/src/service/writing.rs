@@ -6,7 +6,7 @@ use super::outbox::{LOCAL_REQUEST_SLOT, conn_slot_of};
 use super::transport::{Freshness, Reply, Transport};
 use super::{Service, WatcherId};
 use crate::api::{AccessError, AccessResponse, RequestResult, Response, SessionError};
-use crate::types::{ConnId, Instant, RequestId};
+use zabkeeper_core::types::{ConnId, Instant, RequestId};
 
 impl Service {
     /// Processes the replica's result for a request.

@@ -13,12 +13,12 @@ use super::zookeeper;
 use crate::api::{
     Acl, AclDenial, Attachment, CallerId, Command, Effect, Key, Query, Response, SessionCommand,
 };
-use crate::replica::application::Application;
-use crate::replica::{LoadError, Request};
-use crate::types::{
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::replica::{LoadError, Request};
+use zabkeeper_core::types::{
     ConnId, Digest, EntryMeta, Instant, Now, Payload, Revision, SessionId, Version,
 };
-use crate::zab::{ItemChange, KeepaliveGrace, SnapshotItem};
+use zabkeeper_core::zab::{ItemChange, KeepaliveGrace, SnapshotItem};
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -11,13 +11,13 @@ use crate::api::{
     ACCESS_FEATURE_LEVEL, AccessError, AccessResponse, Acl, AclDenial, CallerId, CommandError,
     Page, Path, Query, Response, SessionError, ZkResponse,
 };
-use crate::types::EntryMeta;
 use alloc::boxed::Box;
+use zabkeeper_core::types::EntryMeta;
 
 impl Store {
     /// Applies a committed command, and returns its result. `meta` is the revision and time of the
     /// command's log entry. This release must
-    /// [support](crate::replica::application::Application::supports) the command.
+    /// [support](zabkeeper_core::replica::application::Application::supports) the command.
     pub fn apply_command(&mut self, meta: EntryMeta, command: &[u8]) -> Response {
         debug_assert!(meta.revision > self.last_revision, "entries are applied in their order");
         self.last_revision = meta.revision;

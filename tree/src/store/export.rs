@@ -6,8 +6,8 @@ use super::snapshot::format::{is_internal_key, parse_session_key, session_key_ra
 use super::tree::Store;
 use super::zookeeper::system_nodes::is_reserved;
 use crate::api::{Acl, Owner, Path, Secret, Stat, is_valid_znode_name};
-use crate::types::{ClusterId, SessionId};
 use core::ops::Bound;
+use zabkeeper_core::types::{ClusterId, SessionId};
 
 /// A node of the tree.
 #[derive(Clone, Debug)]

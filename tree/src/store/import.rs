@@ -16,12 +16,12 @@ use crate::api::{
     MIN_SESSION_MILLIS, Owner, Path, PathError, Secret, Stat, ZOOKEEPER_FEATURE_LEVEL,
     is_valid_znode_name, parent_key,
 };
-use crate::replica::LoadError;
-use crate::replica::application::Application;
-use crate::types::{EntryMeta, Revision, SessionId, WallTime};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::fmt;
+use zabkeeper_core::replica::LoadError;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{EntryMeta, Revision, SessionId, WallTime};
 
 /// The highest zxid that can be imported. Nodes refuse revisions from 2^62 on, so this leaves a
 /// trillion of them.

@@ -4,8 +4,8 @@ use super::access::records::User;
 use super::tree::Store;
 use super::watch::history::History;
 use crate::api::{CallerId, UserId};
-use crate::replica::application::Application;
-use crate::types::{Digest, Digester, Revision};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{Digest, Digester, Revision};
 
 impl History {
     /// Planted bug: a checkpoint contains the history as it is when the checkpoint ends, instead of

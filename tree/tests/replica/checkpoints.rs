@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use zabkeeper_core::api::{Command, Path, Query};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientRequest, Input, Request};
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Incarnation, Micros, NodeId, Now, Payload, RequestId};
 use zabkeeper_core::zab::{Identity, Limits, Member, Membership, RecoveredState};
 use zabkeeper_core::{Action, Config, Event, Outputs, Replica};
+use zabkeeper_tree::api::{Command, Path, Query};
+use zabkeeper_tree::store::Store;
 
 #[derive(Debug, Default, PartialEq)]
 struct CheckpointProgress {

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use zabkeeper_core::api::{Command, Query, Response, Secret, SessionCommand};
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Input, Outputs, Replica, Request};
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{
     ConnId, Incarnation, Instant, NodeId, Now, ReadLevel, ReplicaResult, RequestId, WallTime,
 };
 use zabkeeper_core::zab::{Action, Config, Event, Identity, Member, Membership, RecoveredState};
+use zabkeeper_tree::api::{Command, Query, Response, Secret, SessionCommand};
+use zabkeeper_tree::store::Store;
 
 const MICROS_PER_MILLI: u64 = 1_000;
 const LATENCY_MICROS: u64 = 5 * MICROS_PER_MILLI;

@@ -4,10 +4,8 @@
 use std::assert_matches;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use zabkeeper_core::api::{Command, Path, Query, Response, Secret, SessionCommand};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Input, Outputs, Replica, Request};
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{
     Epoch, Incarnation, Instant, Micros, NodeId, Now, ReadLevel, RefuseReason, ReplicaResult,
     RequestId, Revision, SessionId, Txid, Version,
@@ -16,6 +14,8 @@ use zabkeeper_core::zab::{
     Action, Config, Entry, EntryBody, Event, Identity, Limits, Member, Membership, Position,
     RecoveredState, RestoreError,
 };
+use zabkeeper_tree::api::{Command, Path, Query, Response, Secret, SessionCommand};
+use zabkeeper_tree::store::Store;
 
 /// A single node, whose disk completes writes immediately.
 struct SingleNode {

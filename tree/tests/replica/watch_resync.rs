@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr};
-use zabkeeper_core::api::{
+use zabkeeper_core::replica::Request;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{ConnId, EntryMeta, Instant, RequestId, Revision};
+use zabkeeper_core::zab::Status;
+use zabkeeper_tree::api::{
     Command, Effect, Path, Query, RequestResult, Response, Watch, WatchReport, WatchScope,
     WatchStatus,
 };
-use zabkeeper_core::client::{Action, Config, Event, WatchEvent, Watcher};
-use zabkeeper_core::replica::Request;
-use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::service::{
+use zabkeeper_tree::client::{Action, Config, Event, WatchEvent, Watcher};
+use zabkeeper_tree::service::{
     ClientFault, InboundRequest, Limits, NextRequest, NodeBacklog, Reply, Service,
     SocketReadResult, SocketWriteResult, Transport,
 };
-use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{ConnId, EntryMeta, Instant, RequestId, Revision};
-use zabkeeper_core::zab::Status;
+use zabkeeper_tree::store::Store;
 
 const KEY_COUNT: u64 = 20_000;
 

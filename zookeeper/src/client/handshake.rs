@@ -2,7 +2,7 @@
 
 use crate::jute::{MalformedRecord, Reader, Writer};
 use crate::records::PROTOCOL_VERSION;
-use zabkeeper_core::api::Secret;
+use zabkeeper_tree::api::Secret;
 
 /// The handshake of a client.
 #[derive(Clone, PartialEq, Eq, Debug)]

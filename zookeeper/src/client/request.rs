@@ -3,7 +3,7 @@
 use crate::jute::Writer;
 use crate::opcode::Opcode;
 use crate::records::{CreateFlags, write_end_of_multi, write_op_header};
-use zabkeeper_core::api::Permissions;
+use zabkeeper_tree::api::Permissions;
 
 /// An entry of an ACL, as it appears in a packet.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -67,7 +67,7 @@ pub struct SetWatches {
 }
 
 /// A request, or an operation of a multi or multiRead. Data is `None` if it is null. `watch_type`
-/// is the number of a [`ZkWatchFilter`](zabkeeper_core::api::ZkWatchFilter).
+/// is the number of a [`ZkWatchFilter`](zabkeeper_tree::api::ZkWatchFilter).
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "ZooKeeper defines the requests")]
 pub enum Request {

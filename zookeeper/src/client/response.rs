@@ -6,7 +6,7 @@ use crate::opcode::Opcode;
 use crate::records::{
     CONNECTED_STATE, FAILED_OP_TYPE, MIN_ACL_ENTRY_BYTES, ReplyHeader, read_op_header, read_stat,
 };
-use zabkeeper_core::api::{Permissions, ZkEventKind, ZkStat};
+use zabkeeper_tree::api::{Permissions, ZkEventKind, ZkStat};
 
 /// The result of a request, or of an operation in a multi or multiRead.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -7,8 +7,8 @@ use super::principals::{is_distinguished_name, is_sasl_name};
 use crate::jute::{MalformedRecord, Reader};
 use crate::records::MIN_ACL_ENTRY_BYTES;
 use std::collections::BTreeSet;
-use zabkeeper_core::api::{Acl, AclEntry, AclScheme, Permissions, ZkError, ZkId};
-use zabkeeper_core::store::MAX_VALUE_BYTES;
+use zabkeeper_tree::api::{Acl, AclEntry, AclScheme, Permissions, ZkError, ZkId};
+use zabkeeper_tree::store::MAX_VALUE_BYTES;
 
 /// An entry as the client has sent it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,7 +3,7 @@
 use crate::records::MAX_PACKET_BYTES;
 use crate::sasl::SharedSaslUsers;
 use std::fmt;
-use zabkeeper_core::api::{AclScheme, ZkId};
+use zabkeeper_tree::api::{AclScheme, ZkId};
 
 /// The settings of a [`Codec`](crate::Codec). The defaults are ZooKeeper's.
 #[derive(Clone, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 use super::config::CodecConfig;
 use crate::jute::{MalformedRecord, Reader, Writer, saturating_int};
 use crate::records::PROTOCOL_VERSION;
-use zabkeeper_core::api::{Secret, ZkConnect, ZkIds, ZkRequest, ZkResponse};
 use zabkeeper_core::types::{Revision, SessionId};
+use zabkeeper_tree::api::{Secret, ZkConnect, ZkIds, ZkRequest, ZkResponse};
 
 /// The words that ZooKeeper accepts in place of a handshake. None of them is a valid length.
 pub const FOUR_LETTER_WORDS: [&str; 18] = [

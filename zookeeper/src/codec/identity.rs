@@ -6,7 +6,7 @@ use crate::records::MIN_ACL_ENTRY_BYTES;
 use crate::sasl::{GssapiExchange, SaslFailure, SaslServer, SaslStep, SharedSaslUsers};
 use std::fmt;
 use std::net::IpAddr;
-use zabkeeper_core::api::{AclScheme, Secret, ZkId, ZkIds};
+use zabkeeper_tree::api::{AclScheme, Secret, ZkId, ZkIds};
 
 /// Limit of [`Identity::encoded_bytes`]. Every write carries the ids to the log.
 pub(super) const MAX_IDS_BYTES: usize = 4 << 10;

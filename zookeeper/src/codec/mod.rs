@@ -32,12 +32,12 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Micros, SessionId};
+use zabkeeper_tree::api::{
     AclScheme, NameList, Op, RequestResult, Response, Secret, ZkId, ZkRequest, ZkResponse,
 };
-use zabkeeper_core::service::{InboundRequest, Reply};
-use zabkeeper_core::store::request_cost;
-use zabkeeper_core::types::{Micros, SessionId};
+use zabkeeper_tree::service::{InboundRequest, Reply};
+use zabkeeper_tree::store::request_cost;
 
 /// Capacity that the queue of pending replies may keep while it is empty.
 const MAX_IDLE_QUEUE_CAPACITY: usize = 128;

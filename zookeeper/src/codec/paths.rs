@@ -2,7 +2,7 @@
 //! gets. Bytes that are not UTF-8 are never replaced, because the result could name another key.
 
 use crate::jute::{MalformedRecord, Reader};
-use zabkeeper_core::api::{MAX_PATH_BYTES, Path, ZkError, is_valid_znode_name};
+use zabkeeper_tree::api::{MAX_PATH_BYTES, Path, ZkError, is_valid_znode_name};
 
 /// A name that cannot be created, even with a sequence number. It lets the store check the parent
 /// before it rejects the path.

@@ -6,7 +6,7 @@ use super::paths::RawPath;
 use crate::jute::{LENGTH_BYTES, MalformedRecord, Reader};
 use crate::opcode::Opcode;
 use crate::records::read_op_header;
-use zabkeeper_core::api::{Path, ZkError, ZkRead, ZkRequest, ZkWatch, ZkWatchFilter, ZkWatchKind};
+use zabkeeper_tree::api::{Path, ZkError, ZkRead, ZkRequest, ZkWatch, ZkWatchFilter, ZkWatchKind};
 
 /// No path begins with this text.
 const UNMATCHED_PREFIX: &str = "?";

@@ -9,7 +9,7 @@ use crate::records::{
     write_op_header, write_stat,
 };
 use std::cmp::Ordering;
-use zabkeeper_core::api::{
+use zabkeeper_tree::api::{
     Acl, AclScheme, NameList, Path, Permissions, ZkError, ZkEvent, ZkId, ZkOpFailure, ZkOpResult,
     ZkResponse,
 };

@@ -8,7 +8,7 @@ use super::reply::ReplyFormat;
 use super::writes;
 use crate::jute::{MalformedRecord, Reader};
 use crate::opcode::Opcode;
-use zabkeeper_core::api::{ZkError, ZkRead, ZkRequest};
+use zabkeeper_tree::api::{ZkError, ZkRead, ZkRequest};
 
 pub(super) struct ParsedRequest {
     pub(super) request: ZkRequest,

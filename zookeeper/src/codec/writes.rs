@@ -7,8 +7,8 @@ use super::paths::{ChildPath, RawPath};
 use crate::jute::{MalformedRecord, Reader};
 use crate::opcode::Opcode;
 use crate::records::{CreateFlags, read_op_header};
-use zabkeeper_core::api::{Acl, ZkError, ZkLifetime, ZkOp};
 use zabkeeper_core::types::Payload;
+use zabkeeper_tree::api::{Acl, ZkError, ZkLifetime, ZkOp};
 
 /// ZooKeeper stores a time to live in 40 bits.
 const MAX_TTL_MILLIS: u64 = (1 << 40) - 1;

@@ -7,8 +7,8 @@ pub use node::{DataNode, Owner, PersistedStat, RawAcl, RawAclEntry};
 pub(crate) use packed::{AclIndex, PackedNode};
 use std::collections::{BTreeMap, btree_map};
 use std::fmt;
-use zabkeeper_core::api;
 use zabkeeper_core::types::SessionId;
+use zabkeeper_tree::api;
 
 /// A session that has not ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,7 +1,7 @@
 //! The hashes that both sides compute.
 
 use md5::{Digest, Md5};
-use zabkeeper_core::api::Secret;
+use zabkeeper_tree::api::Secret;
 
 pub(super) const REALM: &str = "zk-sasl-md5";
 pub(super) const DIGEST_URI: &str = "zookeeper/zk-sasl-md5";

@@ -7,7 +7,7 @@ use crate::digest::is_same_secret;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use sha1::{Digest, Sha1};
 use std::{fmt, mem};
-use zabkeeper_core::api::Secret;
+use zabkeeper_tree::api::Secret;
 
 /// The first byte of the initial token of GSS-API (RFC 2743, section 3.1).
 const GSSAPI_TOKEN_TAG: u8 = 0x60;

@@ -4,7 +4,7 @@ use super::hashes::{REALM, latin1_or_utf8, password_hash};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
-use zabkeeper_core::api::Secret;
+use zabkeeper_tree::api::Secret;
 
 /// Every write of a connection carries its ids to the log.
 const MAX_NAME_BYTES: usize = 255;

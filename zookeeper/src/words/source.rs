@@ -4,9 +4,9 @@ use super::figures::TypedFigures;
 use crate::ConnStats;
 use std::net::SocketAddr;
 use std::time::Duration;
-use zabkeeper_core::api::{Path, ZkWatchCounts};
 use zabkeeper_core::types::{Revision, SessionId, WallTime};
 use zabkeeper_core::zab::Membership;
+use zabkeeper_tree::api::{Path, ZkWatchCounts};
 
 /// The node that answers a word. A word calls only the methods that it needs, and stops reading a
 /// list when the reply is full, so lists should be lazy.

@@ -2,9 +2,9 @@ use super::lists::MAX_REPLY_BYTES;
 use super::*;
 use crate::{ConnStats, Opcode};
 use std::iter;
-use zabkeeper_core::api::{Path, ZkWatchCounts};
 use zabkeeper_core::types::{NodeId, Revision, SessionId, WallTime};
 use zabkeeper_core::zab::{Member, Membership};
+use zabkeeper_tree::api::{Path, ZkWatchCounts};
 
 /// A node with `list_len` equal entries in each list.
 struct TestNode {

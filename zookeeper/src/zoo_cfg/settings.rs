@@ -19,7 +19,7 @@ use crate::codec::FOUR_LETTER_WORDS;
 use crate::words::{ALTERNATIVES, is_implemented};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
-use zabkeeper_core::api::{MAX_SESSION_MILLIS, MIN_SESSION_MILLIS};
+use zabkeeper_tree::api::{MAX_SESSION_MILLIS, MIN_SESSION_MILLIS};
 
 /// The key that names the file with the `server.N` lines.
 pub const DYNAMIC_FILE_KEY: &str = "dynamicConfigFile";

@@ -2,7 +2,7 @@
 
 use crate::connection::{Connection, create, encoded, only_frame, raw_packet, read};
 use std::assert_matches;
-use zabkeeper_core::api::{Acl, Permissions, ZkError, ZkOp, ZkRead, ZkRequest, ZkResponse};
+use zabkeeper_tree::api::{Acl, Permissions, ZkError, ZkOp, ZkRead, ZkRequest, ZkResponse};
 use zabkeeper_zookeeper::client::{AclItem, Create, Request, Response};
 use zabkeeper_zookeeper::{CodecConfig, MAX_PACKET_BYTES, Opcode, digest_id};
 

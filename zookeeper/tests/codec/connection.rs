@@ -1,12 +1,12 @@
 //! A codec with the client's encoding in front of it, and the test in place of the service.
 
 use std::sync::Arc;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Revision, SessionId};
+use zabkeeper_tree::api::{
     Op, Path, RequestResult, Response as StoreResponse, Secret, ZkError, ZkOp, ZkRead, ZkRequest,
     ZkResponse, ZkStat,
 };
-use zabkeeper_core::service::{InboundRequest, Reply};
-use zabkeeper_core::types::{Revision, SessionId};
+use zabkeeper_tree::service::{InboundRequest, Reply};
 use zabkeeper_zookeeper::client::{
     ConnectRequest, Create, CreateFlags, ReplyHeader, Request, Response, split_frame,
 };

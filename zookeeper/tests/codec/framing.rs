@@ -4,8 +4,8 @@ use crate::connection::{
     Connection, NEW_PASSWORD, SESSION, ZXID, encoded, failure, only_frame, raw_packet, read,
 };
 use std::assert_matches;
-use zabkeeper_core::api::{Secret, ZkConnect, ZkError, ZkOp, ZkRead, ZkRequest, ZkResponse};
 use zabkeeper_core::types::{Revision, SessionId};
+use zabkeeper_tree::api::{Secret, ZkConnect, ZkError, ZkOp, ZkRead, ZkRequest, ZkResponse};
 use zabkeeper_zookeeper::client::{ConnectRequest, ConnectResponse, Request, Response, SetWatches};
 use zabkeeper_zookeeper::{
     CodecConfig, Decoded, FOUR_LETTER_WORDS, MAX_PACKET_BYTES, Opcode, ProtocolError,

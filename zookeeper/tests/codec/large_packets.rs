@@ -2,7 +2,7 @@
 
 use crate::acls::{auth, item};
 use crate::connection::{Connection, create, encoded, failure};
-use zabkeeper_core::api::{AclScheme, ZkError};
+use zabkeeper_tree::api::{AclScheme, ZkError};
 use zabkeeper_zookeeper::client::{Create, Request, SetWatches};
 use zabkeeper_zookeeper::{CodecConfig, MAX_PACKET_BYTES};
 

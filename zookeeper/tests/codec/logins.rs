@@ -2,7 +2,7 @@
 
 use crate::acls::{auth, who_am_i};
 use crate::connection::{Connection, XID, create, encoded};
-use zabkeeper_core::api::{AclScheme, ZkId, ZkRequest, ZkResponse};
+use zabkeeper_tree::api::{AclScheme, ZkId, ZkRequest, ZkResponse};
 use zabkeeper_zookeeper::client::{ReplyHeader, Request, Response};
 use zabkeeper_zookeeper::{AuthFailure, CodecConfig, Decoded, SaslStep};
 

@@ -2,7 +2,7 @@
 
 use crate::connection::{Connection, STAT, create, encoded, failure, only_op, path, read};
 use std::assert_matches;
-use zabkeeper_core::api::{
+use zabkeeper_tree::api::{
     NameList, ZkError, ZkLifetime, ZkOp, ZkOpFailure, ZkOpResult, ZkRead, ZkRequest, ZkResponse,
 };
 use zabkeeper_zookeeper::Opcode;

@@ -1,12 +1,12 @@
 //! The checks of paths and flags that need no state.
 
 use crate::connection::{Connection, create, encoded, failure, only_op, path, raw_packet, read};
-use zabkeeper_core::api::ZkError::{BadArguments, InvalidAcl, Marshalling, NoNode, NoWatcher};
-use zabkeeper_core::api::{
+use zabkeeper_core::types::Revision;
+use zabkeeper_tree::api::ZkError::{BadArguments, InvalidAcl, Marshalling, NoNode, NoWatcher};
+use zabkeeper_tree::api::{
     MAX_PATH_BYTES, Path, ZkError, ZkLifetime, ZkOp, ZkRead, ZkRequest, ZkWatch, ZkWatchFilter,
     ZkWatchKind, is_valid_znode_name,
 };
-use zabkeeper_core::types::Revision;
 use zabkeeper_zookeeper::Opcode;
 use zabkeeper_zookeeper::client::{AclItem, Create, Request, SetWatches};
 

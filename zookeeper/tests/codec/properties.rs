@@ -4,8 +4,8 @@ use crate::connection::{Connection, encoded, failure, only_frame, raw_packet};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
-use zabkeeper_core::api::{Permissions, ZkError, ZkOp, ZkRead, ZkRequest, is_valid_znode_name};
-use zabkeeper_core::service::InboundRequest;
+use zabkeeper_tree::api::{Permissions, ZkError, ZkOp, ZkRead, ZkRequest, is_valid_znode_name};
+use zabkeeper_tree::service::InboundRequest;
 use zabkeeper_zookeeper::client::{AclItem, ConnectRequest, Create, Request, SetWatches};
 use zabkeeper_zookeeper::{Decoded, Opcode};
 

@@ -1,11 +1,11 @@
 //! The records of replies and events.
 
 use crate::connection::{Connection, STAT, ZXID, create, failure, only_frame, path, raw_packet};
-use zabkeeper_core::api::{
+use zabkeeper_tree::api::{
     Acl, AclEntry, NameList, Permissions, RequestResult, ZkError, ZkEvent, ZkEventKind, ZkId,
     ZkOpFailure, ZkOpResult, ZkResponse,
 };
-use zabkeeper_core::service::Reply;
+use zabkeeper_tree::service::Reply;
 use zabkeeper_zookeeper::Opcode;
 use zabkeeper_zookeeper::client::{AclItem, Create, Event, ReplyHeader, Request, Response};
 

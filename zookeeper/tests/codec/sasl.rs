@@ -4,7 +4,7 @@ use crate::acls::{auth, item, normalise, who_am_i};
 use crate::connection::{Connection, NEW_PASSWORD, SESSION, XID, only_frame, read};
 use md5::{Digest, Md5};
 use std::sync::Arc;
-use zabkeeper_core::api::{Secret, ZkError, ZkRead, ZkRequest, ZkResponse};
+use zabkeeper_tree::api::{Secret, ZkError, ZkRead, ZkRequest, ZkResponse};
 use zabkeeper_zookeeper::client::{
     ConnectRequest, ReplyHeader, Request, Response, SaslClientError, SaslProof,
 };

@@ -3,7 +3,7 @@
 use crate::keys::{parse_key, printable_path};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use zabkeeper_core::api::{AccessError, Grant, Path, Permission, RoleInfo};
+use zabkeeper_tree::api::{AccessError, Grant, Path, Permission, RoleInfo};
 
 const PERMISSIONS: [Permission; 4] =
     [Permission::Read, Permission::Write, Permission::Watch, Permission::Admin];

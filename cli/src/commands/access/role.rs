@@ -8,8 +8,8 @@ use crate::output::{self, OutputFormat};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::io;
-use zabkeeper_core::api::{AccessCommand, AccessName};
 use zabkeeper_runtime_mio::client::{AccessOperations, Client};
+use zabkeeper_tree::api::{AccessCommand, AccessName};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\

@@ -10,12 +10,12 @@ use serde_json::json;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use zabkeeper_core::api::{AccessName, TokenDigest};
 use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::certs::{CA_FILE, StagedFile, create_private_dir};
 use zabkeeper_runtime_mio::client::parts::tls::{
     TlsFile, digest_token, format_token, generate_token,
 };
+use zabkeeper_tree::api::{AccessName, TokenDigest};
 
 /// Has a new token until the ensemble has accepted it, while clients still use the old one.
 const PENDING_TOKEN_FILE: &str = "token.new";

@@ -9,9 +9,9 @@ use crate::output::{self, OutputFormat};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use std::io;
-use zabkeeper_core::api::{AccessCommand, AccessName, UserInfo};
 use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::client::{AccessOperations, Client};
+use zabkeeper_tree::api::{AccessCommand, AccessName, UserInfo};
 
 const COLUMNS: [&str; 4] = ["user", "roles", "tokens", "certificate names"];
 

@@ -3,9 +3,9 @@
 use crate::exit::{Failure, OTHER_FAILURE};
 use std::fs;
 use std::path::Path as FilePath;
-use zabkeeper_core::api::{AccessError, AccessMode, AccessName, Grant, Path, Permission};
 use zabkeeper_load::{LoadTls, ROOT_PATH};
 use zabkeeper_runtime_mio::client::{AccessOperations, Client, ClientError, Options, Tls};
+use zabkeeper_tree::api::{AccessError, AccessMode, AccessName, Grant, Path, Permission};
 
 /// The name of the user and of the role of `--access`.
 const USER_NAME: &str = "bench";

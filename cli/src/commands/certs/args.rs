@@ -6,7 +6,7 @@ use crate::output::OutputFormat;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;
-use zabkeeper_core::api::AccessName;
+use zabkeeper_tree::api::AccessName;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\

@@ -3,9 +3,9 @@
 use crate::output::quote_login;
 use serde_json::{Value, json};
 use std::fmt;
-use zabkeeper_core::api::{AclScheme, CallerId, Command, SessionCommand, ZkCommand};
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::SessionId;
+use zabkeeper_tree::api::{AclScheme, CallerId, Command, SessionCommand, ZkCommand};
+use zabkeeper_tree::store::Store;
 use zabkeeper_zookeeper::login_name;
 
 #[derive(Default)]

@@ -3,15 +3,15 @@
 use super::author::{Author, split_session};
 use super::progress::{BYTES_BETWEEN_CHECKS, check_memory};
 use std::collections::{BTreeMap, HashSet};
-use zabkeeper_core::api::{
-    Acl, Command, Effect, Path, Response, UndeleteAction, ZkCommand, ZkOp, ZkResponse,
-};
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::Payload;
 use zabkeeper_core::zab::{Entry, EntryBody};
 use zabkeeper_runtime_mio::backup::get_key;
 use zabkeeper_runtime_mio::recorder::{HistoryError, Replay};
+use zabkeeper_tree::api::{
+    Acl, Command, Effect, Path, Response, UndeleteAction, ZkCommand, ZkOp, ZkResponse,
+};
+use zabkeeper_tree::store::Store;
 
 pub(super) struct Change {
     pub(super) path: Path,

@@ -10,12 +10,12 @@ use crate::output::pluralize;
 use std::collections::HashSet;
 use std::time::Duration;
 use std::{fmt, iter, mem};
-use zabkeeper_core::api::{Command, KeyValue, Owner, Path};
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{EntryMeta, Revision, SessionId};
 use zabkeeper_core::zab::{Entry, EntryBody};
 use zabkeeper_runtime_mio::backup::{get_key, keys_below};
 use zabkeeper_runtime_mio::recorder::{History, HistoryError, Point, RecordedRange, Replay};
+use zabkeeper_tree::api::{Command, KeyValue, Owner, Path};
+use zabkeeper_tree::store::Store;
 
 /// The longest pause within a run, if one session deletes before and after it.
 const MAX_PAUSE_OF_SESSION_MILLIS: u64 = 60_000;

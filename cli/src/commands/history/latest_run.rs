@@ -8,10 +8,10 @@ use super::source::{describe_ranges, open_history};
 use crate::exit::Failure;
 use crate::keys::printable_path;
 use std::fmt::Display;
-use zabkeeper_core::api::Path;
 use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::backup::BackupHeader;
 use zabkeeper_runtime_mio::recorder::{History, Point};
+use zabkeeper_tree::api::Path;
 
 pub(crate) struct LatestRun {
     pub(crate) run: DeletionRun,

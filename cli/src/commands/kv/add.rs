@@ -10,8 +10,8 @@ use crate::output::OutputFormat;
 use clap::Args;
 use std::io::{self, Write};
 use std::time::Duration;
-use zabkeeper_core::api::CreateMode;
 use zabkeeper_runtime_mio::client::{ClientError, Operations};
+use zabkeeper_tree::api::CreateMode;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\

@@ -6,9 +6,9 @@ use crate::keys::{key_failure, parse_path, printable_path, report_write, unknown
 use crate::options::ConnectOptions;
 use crate::output;
 use clap::Args;
-use zabkeeper_core::api::{ExpectedState, RejectReason};
-use zabkeeper_core::store::MAX_KEYS_PER_DELETE;
 use zabkeeper_runtime_mio::client::{ClientError, Operations};
+use zabkeeper_tree::api::{ExpectedState, RejectReason};
+use zabkeeper_tree::store::MAX_KEYS_PER_DELETE;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\

@@ -11,9 +11,9 @@ use clap::Args;
 use serde_json::Value;
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
-use zabkeeper_core::api::KeyValue;
 use zabkeeper_core::types::{ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{Client, ClientError, Listing, Operations};
+use zabkeeper_tree::api::KeyValue;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\

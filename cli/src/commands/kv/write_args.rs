@@ -7,7 +7,7 @@ use clap::Args;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
-use zabkeeper_core::store::MAX_VALUE_BYTES;
+use zabkeeper_tree::store::MAX_VALUE_BYTES;
 
 /// Arguments that name a key, its new value, and the ensemble.
 #[derive(Args, Debug)]

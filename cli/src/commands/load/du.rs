@@ -11,9 +11,9 @@ use clap::{Args, value_parser};
 use serde_json::json;
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
-use zabkeeper_core::api::Path;
-use zabkeeper_core::store::ElementSize;
 use zabkeeper_runtime_mio::formats::top::{DEFAULT_DEPTH, MAX_DEPTH};
+use zabkeeper_tree::api::Path;
+use zabkeeper_tree::store::ElementSize;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use zabkeeper_core::api::Path;
+use zabkeeper_tree::api::Path;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Usage {

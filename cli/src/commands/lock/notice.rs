@@ -3,8 +3,8 @@
 use crate::keys::printable_path;
 use crate::output;
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{KeyValue, Owner, Path};
 use zabkeeper_runtime_mio::client::BlockReason;
+use zabkeeper_tree::api::{KeyValue, Owner, Path};
 
 /// The message for a key that is never deleted automatically.
 pub(super) const PERSISTENT_KEY_MESSAGE: &str =

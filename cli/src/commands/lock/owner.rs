@@ -17,11 +17,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{Owner, Path, RejectReason};
 use zabkeeper_core::types::{Payload, ReadLevel};
 use zabkeeper_runtime_mio::client::{
     BlockReason, Client, ClientError, Lock, MemberCache, Operations, Options, SessionOptions,
 };
+use zabkeeper_tree::api::{Owner, Path, RejectReason};
 
 /// Interval at which the command and the lock are checked.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -8,10 +8,10 @@ use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
 use std::cell::RefCell;
 use std::time::Duration;
-use zabkeeper_core::api::Path;
 use zabkeeper_core::types::ReadLevel;
 use zabkeeper_runtime_mio::client::{Client, Listing, Operations, Options};
 use zabkeeper_runtime_mio::formats::words;
+use zabkeeper_tree::api::Path;
 
 /// Maximum number of keys that a completion offers.
 const MAX_CANDIDATES: u32 = 200;

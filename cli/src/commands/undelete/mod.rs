@@ -19,11 +19,11 @@ use serde_json::Value;
 use std::io::Read;
 use std::time::Duration;
 use writer::BatchWriter;
-use zabkeeper_core::api::{Path, UNDELETE_FEATURE_LEVEL};
-use zabkeeper_core::store::{UndeletePlan, UndeleteStep};
 use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::backup::BackupHeader;
 use zabkeeper_runtime_mio::recorder::Point;
+use zabkeeper_tree::api::{Path, UNDELETE_FEATURE_LEVEL};
+use zabkeeper_tree::store::{UndeletePlan, UndeleteStep};
 
 const MAX_STATUS_BYTES: u64 = 16 << 20;
 

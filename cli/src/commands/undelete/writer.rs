@@ -6,7 +6,7 @@ use crate::exit::{Failure, INCOMPATIBLE, NOT_EXECUTED, OUTCOME_UNKNOWN, REFUSED}
 use serde::Deserialize;
 use std::mem;
 use ureq::http::StatusCode;
-use zabkeeper_core::api::{Command, MAX_KEYS_PER_UNDELETE, UndeleteAction, UndeleteKey};
+use zabkeeper_tree::api::{Command, MAX_KEYS_PER_UNDELETE, UndeleteAction, UndeleteKey};
 
 /// Other writes wait while a batch is replicated. A larger key is sent alone.
 const MAX_BATCH_BYTES: usize = 256 << 10;

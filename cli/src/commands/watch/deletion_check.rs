@@ -6,12 +6,12 @@
 use crate::output;
 use std::thread;
 use std::time::Duration;
-use zabkeeper_core::api::Path;
-use zabkeeper_core::client::MAX_PROTECTED_KEYS;
 use zabkeeper_core::types::ReadLevel;
 use zabkeeper_runtime_mio::client::{
     Client, ClientError, MemberCache, Operations, Options, WatchStream,
 };
+use zabkeeper_tree::api::Path;
+use zabkeeper_tree::client::MAX_PROTECTED_KEYS;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
     use std::net::TcpListener;
     use std::sync::mpsc::channel;
-    use zabkeeper_core::api::{Watch, WatchScope};
+    use zabkeeper_tree::api::{Watch, WatchScope};
 
     #[test]
     fn without_hidden_keys_a_deletion_needs_no_answer_from_a_node() {

@@ -16,11 +16,11 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{Path, RevisionChanges, Watch, WatchScope};
-use zabkeeper_core::client::{Position, WatchEvent};
 use zabkeeper_core::types::{ClusterId, ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{ClientError, MemberCache, Operations, WatchStream};
 use zabkeeper_runtime_mio::formats::watch::{ChangeRecord, lost_json, upto_json, whole_json};
+use zabkeeper_tree::api::{Path, RevisionChanges, Watch, WatchScope};
+use zabkeeper_tree::client::{Position, WatchEvent};
 
 /// If no message arrives for this time, the command checks whether the watch still works, and
 /// reports any problem.

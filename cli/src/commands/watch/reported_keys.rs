@@ -4,8 +4,8 @@
 //! So the watch itself must find the keys that the state after a gap lacks.
 
 use std::collections::BTreeSet;
-use zabkeeper_core::api::Path;
 use zabkeeper_core::types::ClusterId;
+use zabkeeper_tree::api::Path;
 
 /// Holds no values and no deleted keys, so its size follows the number of watched keys.
 #[derive(Debug, Default)]

@@ -19,13 +19,13 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::ConnId;
 use zabkeeper_runtime_mio::config::{ConfigOverrides, ServerOptions};
 use zabkeeper_runtime_mio::server::ClientLimits;
 use zabkeeper_runtime_mio::server::takeover::{
     DataSize, ServerList, StoredData, ZooKeeperFiles, check_room, check_servers, has_finished_data,
 };
+use zabkeeper_tree::store::Store;
 use zabkeeper_zookeeper::zoo_cfg::JavaFlags;
 
 /// A file that ZooKeeper is writing can look damaged.

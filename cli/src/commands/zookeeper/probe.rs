@@ -6,7 +6,7 @@ use crate::exit::{Failure, OTHER_FAILURE};
 use crate::output::excerpt;
 use clap::Args;
 use std::io::{self, Write};
-use zabkeeper_core::api::ZkError;
+use zabkeeper_tree::api::ZkError;
 use zabkeeper_zookeeper::client::{Create, CreateFlags, Request, Response};
 
 const NO_NODE: i32 = ZkError::NoNode.code();

@@ -4,7 +4,7 @@ use super::Console;
 use crate::support::Http;
 use crate::zookeeper::acls;
 use serde_json::json;
-use zabkeeper_core::api::Permissions;
+use zabkeeper_tree::api::Permissions;
 use zabkeeper_zookeeper::client::{AclItem, CreateFlags, Request};
 
 impl Console {

@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 use zabkeeper_client::kv::{AsyncClient, Client};
 use zabkeeper_client::{BlockReason, ClientError, Hook, Lock, MemberCache, Options, TraceEvent};
-use zabkeeper_core::api::{Command, Op, Query, Step};
+use zabkeeper_tree::api::{Command, Op, Query, Step};
 
 /// These sessions outlast the tests, so only their clients can delete their keys.
 fn fair_options(ensemble: &TestEnsemble) -> Options {

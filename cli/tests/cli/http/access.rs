@@ -6,7 +6,7 @@ use crate::support::{Http, TestNode};
 use serde_json::{Value, json};
 use std::time::Duration;
 use zabkeeper_client::{Operations, Options, SessionOptions, SharedClient, Tls};
-use zabkeeper_core::api::{CreateMode, Path};
+use zabkeeper_tree::api::{CreateMode, Path};
 
 struct Fixture {
     node: TestNode,

@@ -5,8 +5,8 @@ use crate::support::Http;
 use crate::zookeeper_client::ZkClient;
 use serde_json::{Value, json};
 use std::thread;
-use zabkeeper_core::api::Permissions;
-use zabkeeper_core::store::MAX_VALUE_BYTES;
+use zabkeeper_tree::api::Permissions;
+use zabkeeper_tree::store::MAX_VALUE_BYTES;
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response};
 
 #[test]

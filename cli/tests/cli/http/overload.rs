@@ -7,7 +7,7 @@ use serde_json::json;
 use std::net::TcpStream;
 use std::thread;
 use zabkeeper_client::kv;
-use zabkeeper_core::store::MAX_VALUE_BYTES;
+use zabkeeper_tree::store::MAX_VALUE_BYTES;
 
 #[test]
 fn limits_of_the_node_apply() {

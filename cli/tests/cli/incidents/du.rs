@@ -11,10 +11,10 @@ use crate::zookeeper::acls;
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::path::Path;
-use zabkeeper_core::api::Acl;
-use zabkeeper_core::store::{ImportedStat, TreeBuilder};
 use zabkeeper_core::types::WallTime;
 use zabkeeper_runtime_mio::backup::write_imported_tree;
+use zabkeeper_tree::api::Acl;
+use zabkeeper_tree::store::{ImportedStat, TreeBuilder};
 use zabkeeper_zookeeper::client::CreateFlags;
 
 fn du(node: &TestNode, args: &[&str]) -> Vec<Value> {

@@ -5,7 +5,7 @@ use crate::support::{Port, TestEnsemble, TestEnsembleBuilder, TestNode};
 use crate::zookeeper::takeover::machine::{machines, run_all};
 use crate::zookeeper_client::ZkClient;
 use serde_json::{Value, json};
-use zabkeeper_core::api::MAX_LARGE_VALUE_BYTES;
+use zabkeeper_tree::api::MAX_LARGE_VALUE_BYTES;
 
 /// The user of [`secured_ensemble`] who may only read and write `/app`.
 pub(super) const RESTRICTED_USER: &str = "billing";

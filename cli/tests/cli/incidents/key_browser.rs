@@ -6,7 +6,7 @@ use crate::security::{expect_failure, expect_success, path_str};
 use crate::support::{Http, Port, TestNode};
 use crate::zookeeper::acls;
 use serde_json::{Value, json};
-use zabkeeper_core::api::Permissions;
+use zabkeeper_tree::api::Permissions;
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request};
 
 /// The keys of all pages.

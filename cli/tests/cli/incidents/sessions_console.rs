@@ -8,7 +8,7 @@ use crate::support::{Port, TestNode};
 use crate::zookeeper::acls;
 use crate::zookeeper_client::ZkClient;
 use serde_json::json;
-use zabkeeper_core::api::Permissions;
+use zabkeeper_tree::api::Permissions;
 use zabkeeper_zookeeper::client::{AclItem, ConnectRequest, CreateFlags, Request};
 
 const LONG_SESSION_MILLIS: i32 = 600_000;

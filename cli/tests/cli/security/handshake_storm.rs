@@ -11,7 +11,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use zabkeeper_client::kv;
 use zabkeeper_client::parts::tls::{client_config_builder, node_name, read_identity, read_roots};
-use zabkeeper_core::api::Op;
+use zabkeeper_tree::api::Op;
 
 const CLIENTS: usize = 4_000;
 /// The other clients leave after the node's key exchange and signature, because complete handshakes

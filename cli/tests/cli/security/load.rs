@@ -19,7 +19,7 @@ pub(super) struct Load {
 impl Load {
     pub(super) fn start(writer: Options, lock_holder: Options, prefix: &'static str) -> Self {
         let session = || SessionOptions::new(TEST_TIMEOUT);
-        let key = zabkeeper_core::api::Path::parse(&format!("{prefix}/lock")).unwrap();
+        let key = zabkeeper_tree::api::Path::parse(&format!("{prefix}/lock")).unwrap();
         let lock =
             Lock::open(lock_holder.session(session()), &key, Vec::new().into(), Some(TEST_TIMEOUT));
         let lock = lock.unwrap().expect("the lock is free");

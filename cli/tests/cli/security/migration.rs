@@ -8,9 +8,9 @@ use std::assert_matches;
 use std::fs;
 use zabkeeper_client::kv;
 use zabkeeper_client::parts::Connector;
-use zabkeeper_core::api::{Op, Refusal, RequestResult};
 use zabkeeper_proto::frame::Kind;
 use zabkeeper_proto::{TlsMode, TlsStatus};
+use zabkeeper_tree::api::{Op, Refusal, RequestResult};
 
 const NODES: [usize; 3] = [0, 1, 2];
 

@@ -24,9 +24,9 @@ use crate::cli_support::{DevEnsemble, RunOutput, run_with_input, to_run_output};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use zabkeeper_core::api::Op;
 use zabkeeper_proto::client::{ClientRequest, encode_request};
 use zabkeeper_runtime_mio::certs::{Authority, Validity};
+use zabkeeper_tree::api::Op;
 
 /// An ensemble of `zabkeeper dev --tls`. Its methods without a TLS directory act as `admin`.
 pub(crate) struct SecureEnsemble(DevEnsemble);

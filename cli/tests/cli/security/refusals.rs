@@ -17,13 +17,13 @@ use zabkeeper_client::parts::tls::{
     DialConfig, client_config_builder, node_name, read_roots, user_name,
 };
 use zabkeeper_client::{Tls, kv};
-use zabkeeper_core::api::{
-    AccessCommand, AccessMode, Command, Op, OperatorRequest, Path, Query, Refusal, RequestResult,
-    Token,
-};
 use zabkeeper_core::types::{ReadLevel, Revision};
 use zabkeeper_proto::frame::Kind;
 use zabkeeper_runtime_mio::certs::{Authority, Credentials, Validity};
+use zabkeeper_tree::api::{
+    AccessCommand, AccessMode, Command, Op, OperatorRequest, Path, Query, Refusal, RequestResult,
+    Token,
+};
 
 /// A ClientHello without the extension that TLS 1.3 needs. Its random value is zero.
 const TLS_1_2_HELLO: [&[u8]; 3] = [

@@ -5,7 +5,7 @@ use crate::support::Http;
 use crate::zookeeper_client::{ZkClient, send_word};
 use serde_json::{Value, json};
 use zabkeeper_client::kv;
-use zabkeeper_core::api::Permissions;
+use zabkeeper_tree::api::Permissions;
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response};
 
 pub(crate) fn connect(dev: &DevEnsemble) -> ZkClient {

@@ -9,7 +9,7 @@ use crate::zookeeper_client::{ZkClient, create_request, send_word, set_request};
 use serde_json::json;
 use std::assert_matches;
 use std::io::Write;
-use zabkeeper_core::api::{Permissions, ZkError};
+use zabkeeper_tree::api::{Permissions, ZkError};
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response, SetWatches};
 
 const NO_AUTH: Response = Response::Error(ZkError::NoAuth.code());

@@ -6,7 +6,7 @@ use crate::zookeeper_client::{ZkClient, create_request, send_word, set_request};
 use serde_json::{Value, json};
 use std::assert_matches;
 use std::io::Write;
-use zabkeeper_core::api::ZkEventKind;
+use zabkeeper_tree::api::ZkEventKind;
 use zabkeeper_zookeeper::client::{ConnectRequest, CreateFlags, Request, Response};
 
 /// Longer than any wait of a test.

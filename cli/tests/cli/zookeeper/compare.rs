@@ -13,7 +13,7 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::thread;
-use zabkeeper_core::api::Permissions;
+use zabkeeper_tree::api::Permissions;
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response};
 use zabkeeper_zookeeper::digest_id;
 

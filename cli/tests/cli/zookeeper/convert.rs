@@ -11,7 +11,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::thread;
-use zabkeeper_core::api::{Permissions, ZkError, ZkStat};
+use zabkeeper_tree::api::{Permissions, ZkError, ZkStat};
 use zabkeeper_zookeeper::client::{AclItem, ConnectRequest, CreateFlags, Request, Response};
 use zabkeeper_zookeeper::data_tree::{
     DataNode, DataTree, PersistedStat, RawAclEntry, Session, session_password,

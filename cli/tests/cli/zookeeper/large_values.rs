@@ -9,8 +9,8 @@ use crate::zookeeper_client::{ZkClient, create_request, send_word, set_request};
 use serde_json::{Value, json};
 use std::assert_matches;
 use std::{iter, thread};
-use zabkeeper_core::api::{MAX_LARGE_VALUE_BYTES, ZkError, ZkEventKind};
-use zabkeeper_core::store::{MAX_EVENT_BYTES_PER_ENTRY, MAX_VALUE_BYTES};
+use zabkeeper_tree::api::{MAX_LARGE_VALUE_BYTES, ZkError, ZkEventKind};
+use zabkeeper_tree::store::{MAX_EVENT_BYTES_PER_ENTRY, MAX_VALUE_BYTES};
 use zabkeeper_zookeeper::client::{CreateFlags, Request, Response};
 use zabkeeper_zookeeper::data_tree::session_password;
 

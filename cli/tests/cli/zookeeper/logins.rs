@@ -5,7 +5,7 @@ use crate::cli_support::wait_until;
 use crate::support::{Port, TestNode};
 use crate::zookeeper_client::{ZkClient, create_request, send_word};
 use serde_json::{Value, json};
-use zabkeeper_core::api::Permissions;
+use zabkeeper_tree::api::Permissions;
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response};
 use zabkeeper_zookeeper::digest_id;
 

@@ -3,7 +3,7 @@
 use crate::cli_support::{run, wait_until};
 use crate::support::{Port, TestEnsemble};
 use crate::zookeeper_client::{ZkClient, send_word, set_request};
-use zabkeeper_core::api::ZkEventKind;
+use zabkeeper_tree::api::ZkEventKind;
 use zabkeeper_zookeeper::client::{CreateFlags, Response};
 
 #[test]

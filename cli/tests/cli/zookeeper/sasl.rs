@@ -4,7 +4,7 @@ use crate::cli_support::wait_until;
 use crate::support::{Port, TestNode};
 use crate::zookeeper_client::{ZkClient, send_word};
 use serde_json::json;
-use zabkeeper_core::api::{Permissions, ZkError};
+use zabkeeper_tree::api::{Permissions, ZkError};
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response, SaslProof};
 
 /// `None` if the node refuses the password.

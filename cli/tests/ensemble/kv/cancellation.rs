@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 use zabkeeper_client::kv::{AsyncClient, Client, Event, Options};
 use zabkeeper_client::{Hook, TraceEvent};
-use zabkeeper_core::api::Op;
+use zabkeeper_tree::api::Op;
 
 fn poll_once<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
     future.poll(&mut Context::from_waker(Waker::noop()))

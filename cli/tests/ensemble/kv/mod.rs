@@ -15,8 +15,8 @@ use node::TestNode;
 use std::time::Instant;
 use tokio::net::TcpSocket;
 use zabkeeper_client::{Operations, Options, SharedClient};
-use zabkeeper_core::api::{Owner, SessionInfo};
 use zabkeeper_core::types::ReadLevel;
+use zabkeeper_tree::api::{Owner, SessionInfo};
 
 #[path = "."]
 mod blocking {

@@ -12,8 +12,8 @@ use std::time::Duration;
 use std::{iter, thread};
 use zabkeeper_client::kv::{Entry, Error, Event, Options};
 use zabkeeper_client::{Hook, Operations, TraceEvent};
-use zabkeeper_core::api::Owner;
 use zabkeeper_core::types::ReadLevel;
+use zabkeeper_tree::api::Owner;
 
 fn start_node() -> (TestNode, Client) {
     let node = TestNode::start();

@@ -9,7 +9,7 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::path::Path;
 use std::sync::Arc;
-use zabkeeper_core::api::Token;
+use zabkeeper_tree::api::Token;
 
 /// The names of a certificate and its key, without `.crt` and `.key`. Kubernetes mounts `tls`.
 const IDENTITY_FILE_STEMS: [&str; 3] = ["client", "tls", "node"];

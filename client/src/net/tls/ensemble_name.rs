@@ -1,6 +1,6 @@
 //! The DNS names by which certificates identify nodes and users. They are never resolved.
 
-use zabkeeper_core::api::AccessName;
+use zabkeeper_tree::api::AccessName;
 
 const DOMAIN_SUFFIX: &str = ".zabkeeper.internal";
 

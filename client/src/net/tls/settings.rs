@@ -8,7 +8,7 @@ use rustls::pki_types::ServerName;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
-use zabkeeper_core::api::Token;
+use zabkeeper_tree::api::Token;
 
 /// The CA that a client trusts, and the certificate or token with which it authenticates.
 ///

@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{Op, Path, RequestResult, Response, Watch, WatchScope};
 use zabkeeper_core::types::{ClusterId, Epoch, Incarnation, NodeId, ReadLevel, Revision, Txid};
 use zabkeeper_core::zab::{Addresses, Member, Membership, RoleStatus, Status};
+use zabkeeper_tree::api::{Op, Path, RequestResult, Response, Watch, WatchScope};
 
 /// Much longer than a test may take, so that an error cannot be the result of a timeout.
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);

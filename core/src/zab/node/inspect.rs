@@ -248,7 +248,7 @@ impl Node {
         self.state.requests.write_bytes()
     }
 
-    pub(crate) fn pending_write_count(&self) -> usize {
+    pub fn pending_write_count(&self) -> usize {
         self.state.requests.write_count()
     }
 
@@ -280,7 +280,7 @@ impl Node {
         self.state.checkpointer.on_apply_cost(entry_bytes, cost);
     }
 
-    pub(crate) fn limits(&self) -> &Limits {
+    pub fn limits(&self) -> &Limits {
         &self.state.cfg.limits
     }
 

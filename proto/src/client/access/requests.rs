@@ -8,10 +8,10 @@ use crate::convert::unknown_variant;
 use crate::error::DecodeError;
 use crate::wire;
 use bytes::Bytes;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::Revision;
+use zabkeeper_tree::api::{
     AccessCommand, AccessName, AccessQuery, Path, RoleInfo, Token, TokenDigest,
 };
-use zabkeeper_core::types::Revision;
 
 pub(crate) fn token_to_wire(token: Option<&Token>) -> wire::Authenticate {
     wire::Authenticate { token: token.map(|token| Bytes::copy_from_slice(token.reveal())) }

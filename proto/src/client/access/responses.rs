@@ -6,11 +6,11 @@ use super::values::{
 use crate::convert::{decode_repeated, unknown_variant};
 use crate::error::DecodeError;
 use crate::wire;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::Revision;
+use zabkeeper_tree::api::{
     AccessError, AccessResponse, Authentication, CallerId, Explanation, Path, RoleInfo, UserId,
     UserInfo,
 };
-use zabkeeper_core::types::Revision;
 
 #[deny(clippy::wildcard_enum_match_arm)]
 pub(crate) fn response_to_wire(

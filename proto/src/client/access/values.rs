@@ -3,7 +3,7 @@
 use crate::convert::{decode_repeated, unknown_variant};
 use crate::error::DecodeError;
 use crate::wire;
-use zabkeeper_core::api::{AccessMode, AccessName, Grant, Path, Permission, RoleInfo};
+use zabkeeper_tree::api::{AccessMode, AccessName, Grant, Path, Permission, RoleInfo};
 
 pub(super) fn decode_name(text: &str, field: &'static str) -> Result<AccessName, DecodeError> {
     AccessName::parse(text).map_err(|_| DecodeError::Invalid(field))

@@ -1,12 +1,12 @@
 //! Values whose encoded bytes must never change: authentication, users and roles.
 
 use super::values::path;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{ReadLevel, Revision};
+use zabkeeper_tree::api::{
     AccessCommand, AccessError, AccessMode, AccessName, AccessQuery, AccessResponse,
     Authentication, CallerId, Command, Explanation, Grant, Op, Permission, Query, Refusal,
     RequestResult, Response, RoleInfo, Token, TokenDigest, UserId, UserInfo,
 };
-use zabkeeper_core::types::{ReadLevel, Revision};
 
 const USER_ID: UserId = UserId(Revision::new(300));
 

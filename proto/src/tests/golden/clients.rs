@@ -3,17 +3,17 @@
 use super::access;
 use super::values::{EPOCH, membership, path, payload, refuse_reasons, txid};
 use crate::client::{ClientReply, ClientRequest};
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{
+    Digest, Incarnation, Micros, NodeId, ReadLevel, Revision, Round, SessionId, Txid, WallTime,
+};
+use zabkeeper_core::zab::{FollowerStatus, HealthIssue, MisaddressedVotes, RoleStatus, Status};
+use zabkeeper_tree::api::{
     AccessName, Acl, AclEntry, Attachment, Check, Command, CommandError, CreateMode, Effect,
     ExpectedState, KeyValue, LoadRequest, Op, OperatorRequest, Owner, Page, ParentPolicy, Path,
     Permissions, Query, Refusal, RequestResult, Response, RevisionChanges, Secret, SessionClient,
     SessionCommand, SessionError, SessionInfo, SessionSeq, Stat, Step, StepResult, Txn, TxnFailure,
     TxnResult, Watch, WatchReport, WatchScope, WatchStatus, ZkId,
 };
-use zabkeeper_core::types::{
-    Digest, Incarnation, Micros, NodeId, ReadLevel, Revision, Round, SessionId, Txid, WallTime,
-};
-use zabkeeper_core::zab::{FollowerStatus, HealthIssue, MisaddressedVotes, RoleStatus, Status};
 
 const SECRET: Secret = Secret::new(*b"0123456789abcdef");
 const ATTACHMENT: Attachment = Attachment { session: SessionId::new(4), since: Revision::new(300) };

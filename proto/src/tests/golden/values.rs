@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use zabkeeper_core::api::{Path, Refusal};
 use zabkeeper_core::types::{
     BootToken, ClusterId, Digest, Epoch, Incarnation, MemberListDigest, NodeId, Payload, Revision,
     Txid, WallTime,
@@ -11,6 +10,7 @@ use zabkeeper_core::zab::{
     BootTokens, Entry, EntryBody, Member, MemberKind, Membership, Position, RecordedToken,
     RequestOrigin,
 };
+use zabkeeper_tree::api::{Path, Refusal};
 
 pub(super) const EPOCH: Epoch = Epoch::new(3);
 pub(super) const CLUSTER: ClusterId = ClusterId::new(0xc1);

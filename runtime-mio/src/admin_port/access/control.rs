@@ -17,7 +17,7 @@ use hyper::http::request::Parts;
 use std::io;
 use std::net::SocketAddr;
 use std::path;
-use zabkeeper_core::api::{AccessMode, VerifiedIdentity};
+use zabkeeper_tree::api::{AccessMode, VerifiedIdentity};
 
 #[derive(Debug)]
 pub(in crate::admin_port) struct AccessControl {

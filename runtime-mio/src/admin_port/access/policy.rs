@@ -2,7 +2,7 @@
 
 use crate::admin_port::response::HttpError;
 use hyper::StatusCode;
-use zabkeeper_core::api::AccessMode;
+use zabkeeper_tree::api::AccessMode;
 
 /// The kinds of requests, by what they need.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -16,10 +16,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::timeout;
 use zabkeeper_client::parts::tls::{digest_token, parse_token};
-use zabkeeper_core::api::{
+use zabkeeper_core::types::ReadLevel;
+use zabkeeper_tree::api::{
     AccessError, Authentication, CallerId, Op, Path, Query, RequestResult, VerifiedIdentity,
 };
-use zabkeeper_core::types::ReadLevel;
 
 /// Time limit for the event loop to look up a user.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -11,8 +11,8 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use zabkeeper_core::api::KeyValue;
-use zabkeeper_core::store::MAX_VALUE_BYTES;
+use zabkeeper_tree::api::KeyValue;
+use zabkeeper_tree::store::MAX_VALUE_BYTES;
 
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// hyper copies each chunk into a buffer of its own, which no reservation covers.

@@ -6,8 +6,8 @@
 use crate::admin_port::response::{HttpError, HttpResponse};
 use hyper::HeaderMap;
 use hyper::header::{ETAG, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
-use zabkeeper_core::api::{ExpectedState, Stat};
 use zabkeeper_core::types::Revision;
+use zabkeeper_tree::api::{ExpectedState, Stat};
 
 const REVISION_HEADER: HeaderName = HeaderName::from_static("zabkeeper-revision");
 

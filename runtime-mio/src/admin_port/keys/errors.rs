@@ -6,8 +6,8 @@
 use crate::admin_port::response::HttpError;
 use hyper::StatusCode;
 use zabkeeper_client::ClientError;
-use zabkeeper_core::api::{CommandError, Path, Refusal, Response};
-use zabkeeper_core::store::MAX_KEYS_PER_DELETE;
+use zabkeeper_tree::api::{CommandError, Path, Refusal, Response};
+use zabkeeper_tree::store::MAX_KEYS_PER_DELETE;
 
 pub(super) const HAS_CHILDREN_CODE: &str = "has_children";
 

@@ -11,8 +11,8 @@ use crate::formats::json::{acl_json, listed_key_json, read_json};
 use hyper::StatusCode;
 use serde_json::{Map, Value, json};
 use zabkeeper_client::{Completion, Read};
-use zabkeeper_core::api::{CommandError, KeyValue, Op, Page, Path, Permissions, Query, Response};
 use zabkeeper_core::types::{ReadLevel, Revision};
+use zabkeeper_tree::api::{CommandError, KeyValue, Op, Page, Path, Permissions, Query, Response};
 
 const DEFAULT_PAGE_KEYS: u32 = 1000;
 const MAX_PAGE_KEYS: u32 = 10_000;

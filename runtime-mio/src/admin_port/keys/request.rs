@@ -13,7 +13,7 @@ use hyper::http::request::Parts;
 use serde_json::Value;
 use std::sync::Arc;
 use tokio::time::timeout;
-use zabkeeper_core::api::{Path, Permissions, VerifiedIdentity};
+use zabkeeper_tree::api::{Path, Permissions, VerifiedIdentity};
 
 /// A request that has passed the admin port's checks.
 pub(super) struct KeyRequest<'a> {

@@ -14,9 +14,9 @@ use crate::formats::json::listed_key_json;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use zabkeeper_client::Completion;
-use zabkeeper_core::api::{KeyValue, MAX_PATH_BYTES, Op, Path, Query, Response};
-use zabkeeper_core::store::MAX_PAGE_BYTES;
 use zabkeeper_core::types::{ReadLevel, Revision};
+use zabkeeper_tree::api::{KeyValue, MAX_PATH_BYTES, Op, Path, Query, Response};
+use zabkeeper_tree::store::MAX_PAGE_BYTES;
 
 const DEFAULT_PAGE_KEYS: u32 = 100;
 const MAX_PAGE_KEYS: u32 = 1000;

@@ -13,9 +13,9 @@ use tokio::net::UnixStream;
 use tokio::task::coop::consume_budget;
 use tokio::time::{sleep, timeout};
 use zabkeeper_client::Completion;
-use zabkeeper_core::api::{Op, Refusal, RequestResult, Response};
 use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
 use zabkeeper_proto::frame::{self, Kind, MAX_REPLY_BODY};
+use zabkeeper_tree::api::{Op, Refusal, RequestResult, Response};
 
 /// Time limit for the event loop to accept a connection.
 pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(5);

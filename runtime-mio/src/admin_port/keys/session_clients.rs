@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
-use zabkeeper_core::api::{Op, Response};
 use zabkeeper_core::types::SessionId;
+use zabkeeper_tree::api::{Op, Response};
 
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -11,10 +11,10 @@ use crate::formats::session_id::parse_session_id;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use zabkeeper_client::Completion;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{ReadLevel, Revision, SessionId};
+use zabkeeper_tree::api::{
     MAX_PATH_BYTES, MAX_SESSIONS_PER_LOOKUP, Op, Path, Query, Response, SessionInfo,
 };
-use zabkeeper_core::types::{ReadLevel, Revision, SessionId};
 
 const DEFAULT_PAGE_SESSIONS: u32 = 100;
 const MAX_PAGE_SESSIONS: u32 = MAX_SESSIONS_PER_LOOKUP as u32;

@@ -4,7 +4,7 @@ use crate::admin_port::response::HttpError;
 use crate::formats::escape::excerpt;
 use crate::formats::parse_key;
 use std::collections::BTreeMap;
-use zabkeeper_core::api::Path;
+use zabkeeper_tree::api::Path;
 
 /// The parameters that need no value.
 const BOOLEAN_PARAMS: [&str; 9] =

@@ -10,8 +10,8 @@ use hyper::StatusCode;
 use hyper::body::Incoming;
 use hyper::header::{IF_MATCH, IF_NONE_MATCH};
 use zabkeeper_client::Completion;
-use zabkeeper_core::api::{Command, Op, Path, Response, Step, Txn, TxnFailure};
-use zabkeeper_core::store::MAX_VALUE_BYTES;
+use zabkeeper_tree::api::{Command, Op, Path, Response, Step, Txn, TxnFailure};
+use zabkeeper_tree::store::MAX_VALUE_BYTES;
 
 /// Enough for the largest transaction that a node accepts, with its values in base64. A decoded
 /// step takes several times the size of its JSON.

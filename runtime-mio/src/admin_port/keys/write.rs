@@ -16,12 +16,12 @@ use zabkeeper_client::parts::{
     expect_unchanged, has_removed_acl, lacks_acl_checks, needs_new_key, ttl_steps, would_remove_acl,
 };
 use zabkeeper_client::{Completion, Written};
-use zabkeeper_core::api::{
+use zabkeeper_core::types::Payload;
+use zabkeeper_tree::api::{
     Check, Command, CommandError, ExpectedState, Op, ParentPolicy, Path, Refusal, Response, Step,
     StepResult, Txn,
 };
-use zabkeeper_core::store::MAX_VALUE_BYTES;
-use zabkeeper_core::types::Payload;
+use zabkeeper_tree::store::MAX_VALUE_BYTES;
 
 /// The node applies `Limits.ValueBytes`, which may be lower.
 const VALUE_LIMIT: BodyLimit =

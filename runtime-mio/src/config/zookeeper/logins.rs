@@ -4,7 +4,7 @@ use crate::config::error::{ConfigError, ConfigErrorKind};
 use crate::config::json::{JsonValue, ObjectFields};
 use crate::kerberos::KerberosConfig;
 use std::{fmt, io};
-use zabkeeper_core::api::{AclScheme, ZkId};
+use zabkeeper_tree::api::{AclScheme, ZkId};
 
 const KERBEROS_FIELDS: [&str; 5] =
     ["Keytab", "Principal", "RemoveHost", "RemoveRealm", "LocalRealm"];

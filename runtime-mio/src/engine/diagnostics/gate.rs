@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::thread;
-use zabkeeper_core::api::DiagnosticTarget;
 use zabkeeper_core::types::{Instant, Micros, NodeId, Txid};
 use zabkeeper_core::zab::{Status, TargetRole};
+use zabkeeper_tree::api::DiagnosticTarget;
 
 /// Interval at which the leader checks whether more future voters can be probed.
 const CHECK_INTERVAL: Micros = Micros::millis(50);

@@ -6,9 +6,9 @@ use super::ports::{PortProbe, SilentPorts};
 use crate::engine::published::Published;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
-use zabkeeper_core::api::{Op, RequestResult, Response};
 use zabkeeper_core::types::{Instant, Micros, NodeId};
 use zabkeeper_core::zab::Member;
+use zabkeeper_tree::api::{Op, RequestResult, Response};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// A voter that has stopped before a test of its ports has been silent for longer than this.

@@ -23,11 +23,11 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::thread;
-use zabkeeper_core::api::{DiagnosticRequest, DiagnosticTarget};
 use zabkeeper_core::types::{Instant, Micros, NodeId, Txid};
 use zabkeeper_core::zab::{
     Addresses, ChangeRequest, ChangeStep, Node, RoleStatus, TargetRole, Vote,
 };
+use zabkeeper_tree::api::{DiagnosticRequest, DiagnosticTarget};
 
 /// Maximum number of probes that run, or whose results wait for their clients.
 const MAX_PROBES: usize = 64;

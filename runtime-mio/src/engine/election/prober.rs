@@ -10,12 +10,12 @@ use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
-use zabkeeper_core::api::{Op, RequestResult, Response};
 use zabkeeper_core::zab::{
     MAX_VOTERS, Member, Probe, ProbeOrigin, ProbeReply, ProbeResult, RoleStatus, SenderRecord,
     Status,
 };
 use zabkeeper_proto::probe;
+use zabkeeper_tree::api::{Op, RequestResult, Response};
 
 /// The interval between two rounds of probes, unless an invitation arrives.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);

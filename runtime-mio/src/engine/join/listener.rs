@@ -25,10 +25,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
-use zabkeeper_core::api::{Op, OperatorRequest, Refusal, RequestResult, Response};
 use zabkeeper_core::types::{Incarnation, Revision};
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::StatusDetails;
+use zabkeeper_tree::api::{Op, OperatorRequest, Refusal, RequestResult, Response};
 
 /// Much less than [`MAX_CONNECTIONS`], so that a new client has several rounds to send its request.
 const MAX_ACCEPTS_PER_ROUND: usize = 32;

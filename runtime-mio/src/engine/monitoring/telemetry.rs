@@ -10,9 +10,9 @@ use log::Level;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use zabkeeper_core::api::SessionInfo;
 use zabkeeper_core::types::{Instant, Micros, NodeId, Now, Revision};
 use zabkeeper_core::zab::{MisaddressedVotes, Node, Note, Status};
+use zabkeeper_tree::api::SessionInfo;
 
 /// Pause before the same line is logged again. The pause doubles each time.
 const MIN_REPEAT_PAUSE: Micros = Micros::millis(10_000);

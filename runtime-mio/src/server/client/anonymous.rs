@@ -6,11 +6,11 @@ use super::sockets::ClientSockets;
 use crate::config::AnonymousAccess;
 use crate::server::context::Context;
 use crate::server::undelete_token::UndeleteToken;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{ConnId, Operation};
+use zabkeeper_tree::api::{
     Command, Op, OperatorRequest, Refusal, RequestResult, Response, SessionCommand, SessionError,
 };
-use zabkeeper_core::service::{AuditActor, AuditEvent, AuditKind, InboundRequest};
-use zabkeeper_core::types::{ConnId, Operation};
+use zabkeeper_tree::service::{AuditActor, AuditEvent, AuditKind, InboundRequest};
 
 /// Replaces a request with its refusal, unless the client may send it without credentials.
 pub(super) fn check(
@@ -92,8 +92,8 @@ fn refuse_kill(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::api::Path;
     use zabkeeper_core::zab::AdminRequest;
+    use zabkeeper_tree::api::Path;
 
     #[test]
     fn operators_need_a_login_only_if_nodes_have_certificates() {

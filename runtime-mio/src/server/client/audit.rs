@@ -8,9 +8,9 @@ use crate::metrics::{Counter, Metrics};
 use log::Level;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
-use zabkeeper_core::api::{AccessName, CallerId, Grant, Path, Permission, Permissions};
-use zabkeeper_core::service::{AuditActor, AuditEvent, AuditKind};
 use zabkeeper_core::types::Instant;
+use zabkeeper_tree::api::{AccessName, CallerId, Grant, Path, Permission, Permissions};
+use zabkeeper_tree::service::{AuditActor, AuditEvent, AuditKind};
 
 /// Further addresses of clients without a user share one line.
 const MAX_TRACKED_ADDRS: usize = 256;
@@ -259,8 +259,8 @@ pub(super) fn describe_actor(actor: &AuditActor) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::api::AclDenial;
     use zabkeeper_core::types::Revision;
+    use zabkeeper_tree::api::AclDenial;
 
     fn second(second: u64) -> Instant {
         Instant::from_micros(second * 1_000_000)

@@ -1,8 +1,8 @@
 //! The types that the codecs of all protocols share.
 
 use crate::metrics::Counter;
-use zabkeeper_core::service::InboundRequest;
 use zabkeeper_proto::{ReplyEncoder, StatusDetails};
+use zabkeeper_tree::service::InboundRequest;
 
 #[derive(Debug)]
 pub(super) struct DecodedRequest {

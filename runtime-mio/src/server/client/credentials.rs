@@ -6,7 +6,7 @@ use crate::tls::{PortTls, unix_time};
 use rustls::pki_types::CertificateDer;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
-use zabkeeper_core::api::VerifiedIdentity;
+use zabkeeper_tree::api::VerifiedIdentity;
 
 /// Maximum number of addresses of plain-text clients in the status.
 const MAX_REPORTED_ADDRS: usize = 8;

@@ -1,5 +1,5 @@
 //! Connects the event loop to the service in the core, which decides which clients are served and
-//! when. See [`zabkeeper_core::service`].
+//! when. See [`zabkeeper_tree::service`].
 
 use super::audit::{AuditLine, AuditLog};
 use super::credentials::CertificateChecker;
@@ -30,12 +30,12 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
-use zabkeeper_core::api::{Effect, Op, Query, RequestResult, Response, ZkWatchCounts};
 use zabkeeper_core::replica::{ClientRequest, Replica};
-use zabkeeper_core::service::{InboundRequest, Service};
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, Instant, Micros, RequestId, Revision, SessionId};
 use zabkeeper_proto::StatusDetails;
+use zabkeeper_tree::api::{Effect, Op, Query, RequestResult, Response, ZkWatchCounts};
+use zabkeeper_tree::service::{InboundRequest, Service};
+use zabkeeper_tree::store::Store;
 use zabkeeper_zookeeper::words::MonitorReport;
 
 /// Time for which requests from a client may remain unread before a warning is logged.

@@ -2,8 +2,8 @@
 
 use crate::metrics::{Counter, Metrics, Timer};
 use std::collections::VecDeque;
-use zabkeeper_core::api::{Op, RequestResult, ZkRequest};
 use zabkeeper_core::types::{Instant, Micros};
+use zabkeeper_tree::api::{Op, RequestResult, ZkRequest};
 
 /// The start times of the requests that wait for a reply, oldest first. The oldest entry is
 /// stored outside the queue, so that a client with one request at a time causes no allocation.
@@ -90,7 +90,7 @@ impl LatencyTracker {
 mod tests {
     use super::*;
     use std::time::Duration;
-    use zabkeeper_core::api::Refusal;
+    use zabkeeper_tree::api::Refusal;
 
     #[test]
     fn latency_is_measured_from_request_to_reply() {

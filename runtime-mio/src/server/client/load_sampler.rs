@@ -8,10 +8,10 @@ use crate::metrics::Timer;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use tokio::sync::oneshot;
-use zabkeeper_core::api::{Op, Query, ZkRead, ZkRequest};
-use zabkeeper_core::service::Service;
 use zabkeeper_core::types::{ConnId, Instant, Micros};
 use zabkeeper_core::zab::Status;
+use zabkeeper_tree::api::{Op, Query, ZkRead, ZkRequest};
+use zabkeeper_tree::service::Service;
 use zabkeeper_zookeeper::login_name;
 
 /// Limits the pairs of client and prefix, and separately the groups of closed connections.
@@ -212,7 +212,7 @@ fn identify(client: &mut ClientLoad, id: ConnId, service: &Service) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::api::{Command, Path};
+    use zabkeeper_tree::api::{Command, Path};
 
     /// Each pair of a host and a key is a connection with one write.
     fn sample(writes: impl Iterator<Item = (u32, String)>) -> Vec<ClientLoad> {

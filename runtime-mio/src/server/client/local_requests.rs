@@ -2,7 +2,7 @@
 
 use rustc_hash::FxHashMap;
 use std::sync::mpsc::SyncSender;
-use zabkeeper_core::api::{RequestResult, Response};
+use zabkeeper_tree::api::{RequestResult, Response};
 
 /// Waiting callers, by the id of their request.
 #[derive(Default)]

@@ -5,14 +5,14 @@ use super::session_secrets::SessionSecrets;
 use crate::engine::protocol_error::ProtocolError;
 use crate::metrics::Counter;
 use crate::tls::{UNEXPECTED_CLIENT_HELLO, is_client_hello};
-use zabkeeper_core::api::{AccessResponse, CallerId, Op, Refusal, RequestResult, Response};
-use zabkeeper_core::service::{InboundRequest, Reply};
-use zabkeeper_core::store::request_cost;
 use zabkeeper_core::types::Micros;
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::client::{self, ClientRequest};
 use zabkeeper_proto::frame::{self, Frame};
 use zabkeeper_proto::{DecodeError, FrameError, encode_status};
+use zabkeeper_tree::api::{AccessResponse, CallerId, Op, Refusal, RequestResult, Response};
+use zabkeeper_tree::service::{InboundRequest, Reply};
+use zabkeeper_tree::store::request_cost;
 
 /// Maximum size in bytes of everything in a request except the command, such as the frame header
 /// and the request's id and timeout. It is added to the maximum size of a command, which already
@@ -240,8 +240,8 @@ fn invalid_input(error: &ProtocolError, input: &[u8]) -> InvalidInput {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::api::{Authentication, Check, Command, ExpectedState, Path, Step, Txn};
     use zabkeeper_core::types::Revision;
+    use zabkeeper_tree::api::{Authentication, Check, Command, ExpectedState, Path, Step, Txn};
 
     const REQUEST_ID: u64 = 7;
     /// With this limit for commands, a request may cost 64 KiB, which is 1,024 checks and steps.

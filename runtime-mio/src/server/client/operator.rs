@@ -4,9 +4,9 @@ use super::audit::describe_actor;
 use crate::engine::operator::{self, RejectionResult};
 use crate::server::context::Context;
 use crate::server::server_lines::record::keep_lines;
-use zabkeeper_core::api::OperatorRequest;
-use zabkeeper_core::service::AuditActor;
 use zabkeeper_core::zab::{AdminRequest, Event};
+use zabkeeper_tree::api::OperatorRequest;
+use zabkeeper_tree::service::AuditActor;
 
 pub(super) fn execute(
     cx: &mut Context,

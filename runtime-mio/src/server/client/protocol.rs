@@ -6,7 +6,7 @@ use super::zookeeper::codec::decode_request;
 use super::zookeeper::stats::SocketStats;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
-use zabkeeper_core::service::Reply;
+use zabkeeper_tree::service::Reply;
 use zabkeeper_zookeeper::Codec;
 
 /// Translates between the bytes of one connection and the service's requests and replies.

@@ -9,9 +9,9 @@ use crate::server::context::Context;
 use log::Level;
 use std::cmp::Reverse;
 use tokio::sync::oneshot::{self, error::TryRecvError};
-use zabkeeper_core::api::{CallerId, LoadRequest, Refusal, RequestResult, Response};
-use zabkeeper_core::service::{AuditActor, AuditEvent, AuditKind};
 use zabkeeper_core::types::{ConnId, Micros};
+use zabkeeper_tree::api::{CallerId, LoadRequest, Refusal, RequestResult, Response};
+use zabkeeper_tree::service::{AuditActor, AuditEvent, AuditKind};
 
 /// Further clients share one row, so that the sample fits into a reply.
 const MAX_CLIENTS: usize = 5_000;

@@ -1,6 +1,6 @@
 //! Finds the prefix under which `top` counts a request.
 
-use zabkeeper_core::api::{Command, Op, Path, Query, Step, ZkOp, ZkRead, ZkRequest};
+use zabkeeper_tree::api::{Command, Op, Path, Query, Step, ZkOp, ZkRead, ZkRequest};
 
 const MAX_PREFIX_BYTES: usize = 256;
 

@@ -4,7 +4,7 @@
 //! client knows its secret, which it sends to open, attach or claim the session.
 
 use std::collections::VecDeque;
-use zabkeeper_core::api::{Secret, SessionCommand};
+use zabkeeper_tree::api::{Secret, SessionCommand};
 
 /// A client normally has one session. If it has more than this, it must claim the older ones.
 const MAX_SECRETS: usize = 256;

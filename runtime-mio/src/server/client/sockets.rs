@@ -22,11 +22,11 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
-use zabkeeper_core::api::{RequestResult, Response, VerifiedIdentity};
-use zabkeeper_core::service::{AuditEvent, Reply, Service};
 use zabkeeper_core::types::{ConnId, Instant, Txid, slot_index};
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::StatusDetails;
+use zabkeeper_tree::api::{RequestResult, Response, VerifiedIdentity};
+use zabkeeper_tree::service::{AuditEvent, Reply, Service};
 
 /// Size in bytes up to which a reply needs no memory reservation.
 const SMALL_REPLY_BYTES: usize = 4 << 10;

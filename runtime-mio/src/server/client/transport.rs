@@ -14,18 +14,18 @@ use log::Level;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
 use zabkeeper_client::parts::tls::digest_token;
-use zabkeeper_core::api::{
+use zabkeeper_core::replica::Replica;
+use zabkeeper_core::types::{ConnId, Payload, SessionId};
+use zabkeeper_core::zab::Status;
+use zabkeeper_tree::api::{
     Op, OperatorRequest, Refusal, RequestResult, Response, SessionClient, Token, TokenDigest,
     ZkWatchCounts,
 };
-use zabkeeper_core::replica::Replica;
-use zabkeeper_core::service::{
+use zabkeeper_tree::service::{
     AuditActor, ClientFault, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport,
     ZkNodeState,
 };
-use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{ConnId, Payload, SessionId};
-use zabkeeper_core::zab::Status;
+use zabkeeper_tree::store::Store;
 
 /// Approximate maximum time per iteration of the event loop for reading from clients. The same
 /// limit applies separately to writing to clients. If writing uses it up, watches with a backlog

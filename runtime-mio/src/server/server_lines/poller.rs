@@ -14,11 +14,11 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 use zabkeeper_client::parts::{BlockingConn, is_misconfiguration};
-use zabkeeper_core::api::{Op, OperatorRequest, RequestResult, Response};
 use zabkeeper_core::zab::{Probe, ProbeReply};
 use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
 use zabkeeper_proto::frame::{Frame, Kind};
 use zabkeeper_proto::{decode_status_details, probe};
+use zabkeeper_tree::api::{Op, OperatorRequest, RequestResult, Response};
 
 /// Clients wait during a takeover, which needs several rounds.
 pub(crate) const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -7,8 +7,8 @@ use crate::tls::trust::chain_expires_at;
 use crate::tls::zookeeper::x509_id;
 use mio::net::TcpStream;
 use std::net::SocketAddr;
-use zabkeeper_core::api::VerifiedIdentity;
 use zabkeeper_core::types::ConnId;
+use zabkeeper_tree::api::VerifiedIdentity;
 
 /// One value for each [`PortClass`].
 #[derive(Default)]

@@ -6,7 +6,7 @@ use crate::tls::verifiers::{TrustPolicy, Verdict};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, DistinguishedName};
 use std::sync::Arc;
-use zabkeeper_core::api::VerifiedIdentity;
+use zabkeeper_tree::api::VerifiedIdentity;
 
 pub(super) use crate::tls::own_trust::{CA_FIELD, OwnTrust};
 

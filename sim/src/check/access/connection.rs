@@ -18,14 +18,14 @@ use crate::clients::access::credentials::Credentials;
 use crate::variants::unknown_variant;
 use crate::violation::{CheckResult, Violation, ensure, fail};
 use std::collections::BTreeMap;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{NodeId, Operation, ReadLevel, Revision};
+use zabkeeper_proto::client::ClientReply;
+use zabkeeper_tree::api::{
     ACCESS_FEATURE_LEVEL, AccessCommand, AccessError, AccessMode, AccessResponse, CallerId,
     Command, Credential, Op, Query, Refusal, RequestResult, Response, SessionSeq, Watch,
     WatchReport, WatchStatus,
 };
-use zabkeeper_core::client::WatchEvent;
-use zabkeeper_core::types::{NodeId, Operation, ReadLevel, Revision};
-use zabkeeper_proto::client::ClientReply;
+use zabkeeper_tree::client::WatchEvent;
 
 const LATEST_REVISION: Revision = Revision::new(u64::MAX);
 

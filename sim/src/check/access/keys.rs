@@ -10,11 +10,11 @@ use crate::clients::commands::PROTECTED_PARENT;
 use crate::variants::unknown_variant;
 use crate::violation::{CheckResult, ensure};
 use std::iter;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::SessionId;
+use zabkeeper_tree::api::{
     AccessDenial, AccessMode, CallerId, Command, CommandError, CreateMode, Credential,
     ParentPolicy, Path, Permission, Response, Step, Txn, TxnResult,
 };
-use zabkeeper_core::types::SessionId;
 
 /// A committed command with its sender.
 pub(crate) struct AttributedCommand<'a> {

@@ -14,11 +14,11 @@ use crate::variants::unknown_variant;
 use crate::violation::{CheckResult, Violation, ensure};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{NodeId, Revision, SessionId};
+use zabkeeper_tree::api::{
     AccessCommand, AccessError, AccessResponse, CallerId, Command, Response, SessionCommand,
     SessionError, VerifiedIdentity, ZkCommand,
 };
-use zabkeeper_core::types::{NodeId, Revision, SessionId};
 
 /// Users, roles and the access mode at every revision.
 #[derive(Debug)]

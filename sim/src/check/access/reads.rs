@@ -4,11 +4,11 @@ use super::model::is_revocation_notice;
 use super::state::AccessState;
 use crate::check::global_log::GlobalLog;
 use crate::variants::unknown_variant;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::Revision;
+use zabkeeper_tree::api::{
     AccessError, AccessQuery, AccessResponse, CallerId, Permission, Query, Response, SessionError,
     SessionInfo,
 };
-use zabkeeper_core::types::Revision;
 
 /// True if `response` is what the caller must get from the state after the entry `at`.
 pub(crate) fn is_correct_read(

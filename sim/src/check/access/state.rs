@@ -2,11 +2,11 @@
 
 use crate::variants::unknown_variant;
 use std::collections::{BTreeMap, BTreeSet};
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Revision, SessionId};
+use zabkeeper_tree::api::{
     AccessCommand, AccessMode, AccessName, CallerId, Credential, Grant, Path, Permission,
     TokenDigest, UserId, VerifiedIdentity,
 };
-use zabkeeper_core::types::{Revision, SessionId};
 
 const MAX_TOKENS_PER_USER: usize = 4;
 

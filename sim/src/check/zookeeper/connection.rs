@@ -13,10 +13,10 @@ use crate::clients::access::credentials::ZOOKEEPER_USER;
 use crate::variants::unknown_variant;
 use crate::violation::{CheckResult, ensure, fail};
 use std::collections::VecDeque;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Revision, SessionId};
+use zabkeeper_tree::api::{
     Path, Permissions, ZkError, ZkEvent, ZkIds, ZkOpResult, ZkRead, ZkRequest, ZkResponse, ZkStat,
 };
-use zabkeeper_core::types::{Revision, SessionId};
 
 const REPLY_INVARIANT: &str = "ZooKeeperReply (80)";
 const WATCH_INVARIANT: &str = "ZooKeeperWatch (81)";

@@ -9,11 +9,11 @@ use crate::violation::{CheckResult, ensure};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Revision, Rng, SessionId};
+use zabkeeper_tree::api::{
     AclScheme, Command, Effect, Owner, Path, Permissions, Query, Response, SessionCommand,
     UndeleteKey, ZkCommand, ZkEventKind, ZkId, ZkIds, ZkOp, ZkOpFailure, ZkOpResult, ZkResponse,
 };
-use zabkeeper_core::types::{Revision, Rng, SessionId};
 
 /// The committed history, as ZooKeeper's clients must see it.
 #[derive(Debug, Default)]

@@ -4,12 +4,12 @@ use crate::check::access::state::CallerRoles;
 use crate::variants::unknown_variant;
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Payload, Revision, SessionId};
+use zabkeeper_core::zab::Entry;
+use zabkeeper_tree::api::{
     Acl, AclScheme, NameList, Path, Permission, Permissions, ZkError, ZkEvent, ZkEventKind, ZkIds,
     ZkRead, ZkResponse, ZkStat,
 };
-use zabkeeper_core::types::{Payload, Revision, SessionId};
-use zabkeeper_core::zab::Entry;
 
 /// Stands for the last committed revision.
 pub(super) const LATEST_REVISION: Revision = Revision::new(u64::MAX);

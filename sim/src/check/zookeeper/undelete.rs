@@ -1,10 +1,10 @@
 //! The model of the command that undeletes keys, and the commands of a simulated operator.
 
 use super::tree::{TreeDraft, TreeHistory, Znode};
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Revision, Rng, RngExt};
+use zabkeeper_tree::api::{
     CommandError, Path, TxnFailure, UndeleteAction, UndeleteKey, UndeleteLifetime,
 };
-use zabkeeper_core::types::{Revision, Rng, RngExt};
 
 /// More keys would exceed the limit on commands in many runs.
 const MAX_KEYS: usize = 4;

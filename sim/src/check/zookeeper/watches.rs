@@ -2,11 +2,11 @@
 
 use super::tree::TreeView;
 use std::collections::BTreeSet;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::Revision;
+use zabkeeper_tree::api::{
     Path, Permissions, ZkError, ZkEvent, ZkEventKind, ZkRead, ZkResponse, ZkWatch, ZkWatchFilter,
     ZkWatchKind,
 };
-use zabkeeper_core::types::Revision;
 
 /// The watches of a connection, or those that a client believes it has.
 #[derive(Clone, Debug, Default)]

@@ -4,11 +4,11 @@
 use super::tree::{TreeDraft, permitted};
 use crate::check::access::state::CallerRoles;
 use crate::variants::unknown_variant;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::SessionId;
+use zabkeeper_tree::api::{
     ANY_VERSION, Path, Permission, Permissions, ZkError, ZkIds, ZkLifetime, ZkOp, ZkOpFailure,
     ZkOpResult, ZkStat,
 };
-use zabkeeper_core::types::SessionId;
 
 /// Executes the operations of one write.
 pub(super) struct WriteExecution<'a> {

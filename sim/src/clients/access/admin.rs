@@ -3,10 +3,10 @@
 
 use super::credentials::{APPLICATION_USER, ZOOKEEPER_USER, access_name};
 use crate::check::access::state::{AccessState, User};
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Rng, RngExt};
+use zabkeeper_tree::api::{
     AccessCommand, AccessMode, AccessName, Grant, Path, Permission, TokenDigest,
 };
-use zabkeeper_core::types::{Rng, RngExt};
 
 pub(super) const USER_NAMES: [&str; 3] = ["alice", "bob", "carol"];
 /// Names in the certificates of another PKI.

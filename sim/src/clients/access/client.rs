@@ -7,8 +7,8 @@ use super::workload::{next_request, random_watch};
 use crate::check::access::connection::ReplyChecker;
 use crate::check::access::state::AccessState;
 use crate::check::global_log::GlobalLog;
-use zabkeeper_core::api::{Command, Op, VerifiedIdentity};
 use zabkeeper_core::types::{ConnId, NodeId, Rng, RngExt};
+use zabkeeper_tree::api::{Command, Op, VerifiedIdentity};
 
 /// Time without a reply after which a client tries another node.
 pub(crate) const REPLY_TIMEOUT_MICROS: u64 = 1_000_000;

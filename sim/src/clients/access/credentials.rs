@@ -1,7 +1,7 @@
 //! What clients present to a node. TLS itself is not simulated: the service receives the identity
 //! that the runtime would have verified.
 
-use zabkeeper_core::api::{AccessName, Token, TokenDigest, VerifiedIdentity};
+use zabkeeper_tree::api::{AccessName, Token, TokenDigest, VerifiedIdentity};
 
 /// The user of the production clients that are not `admin`. Its permissions change, but it is never
 /// deleted.

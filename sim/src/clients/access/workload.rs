@@ -6,11 +6,11 @@
 use super::admin::{USER_NAMES, next_change};
 use super::credentials::access_name;
 use crate::check::global_log::GlobalLog;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Payload, ReadLevel, Revision, Rng, RngExt};
+use zabkeeper_tree::api::{
     AccessQuery, Check, Command, CreateMode, ExpectedState, Op, ParentPolicy, Path, Permission,
     Query, Secret, SessionCommand, SessionSeq, Step, Txn, Watch, WatchScope,
 };
-use zabkeeper_core::types::{Payload, ReadLevel, Revision, Rng, RngExt};
 
 const WRITTEN_KEYS: [&str; 10] = [
     "app",

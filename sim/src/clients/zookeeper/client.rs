@@ -16,8 +16,8 @@ use crate::plan::zookeeper::ZooKeeperOptions;
 use crate::violation::{CheckResult, ensure, fail};
 use std::mem;
 use std::net::Ipv4Addr;
-use zabkeeper_core::api::{ZkError, ZkOpFailure, ZkRead, ZkRequest, ZkResponse};
 use zabkeeper_core::types::{Revision, Rng, RngExt, SessionId};
+use zabkeeper_tree::api::{ZkError, ZkOpFailure, ZkRead, ZkRequest, ZkResponse};
 use zabkeeper_zookeeper::client::{ConnectRequest, ConnectResponse};
 
 /// Second byte of the addresses of the first client. Native clients have lower ones.

@@ -1,8 +1,8 @@
 //! What misbehaving ZooKeeper clients send. Their replies are not checked.
 
 use crate::plan::fault::ZkHostileKind;
-use zabkeeper_core::api::{ANY_VERSION, MIN_SESSION_MILLIS};
 use zabkeeper_core::types::{Rng, RngExt};
+use zabkeeper_tree::api::{ANY_VERSION, MIN_SESSION_MILLIS};
 use zabkeeper_zookeeper::client::{ConnectRequest, Request, SetWatches};
 
 /// Number of watches in one setWatches.

@@ -6,8 +6,8 @@ use crate::check::zookeeper::model::ZkModel;
 use crate::violation::{Violation, fail};
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
-use zabkeeper_core::api::{AclScheme, ZkEvent, ZkId, ZkRead, ZkRequest, ZkResponse};
 use zabkeeper_core::types::Revision;
+use zabkeeper_tree::api::{AclScheme, ZkEvent, ZkId, ZkRead, ZkRequest, ZkResponse};
 use zabkeeper_zookeeper::client::{ConnectRequest, ConnectResponse, ReplyHeader, split_frame};
 use zabkeeper_zookeeper::{AUTH_XID, EVENT_XID, PING_XID, SET_WATCHES_XID};
 

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use zabkeeper_core::api::{MIN_SESSION_MILLIS, Secret};
-use zabkeeper_core::service::{InboundRequest, Reply};
 use zabkeeper_core::types::Rng;
+use zabkeeper_tree::api::{MIN_SESSION_MILLIS, Secret};
+use zabkeeper_tree::service::{InboundRequest, Reply};
 use zabkeeper_zookeeper::{Codec, CodecConfig, Decoded, ProtocolError};
 
 /// The next request of a connection, as far as the process has read it.

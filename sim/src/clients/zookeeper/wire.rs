@@ -4,11 +4,11 @@
 use super::workload::PASSWORD;
 use crate::check::zookeeper::tree::sorted_names;
 use crate::variants::unknown_variant;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Payload, Revision};
+use zabkeeper_tree::api::{
     Acl, AclEntry, AclScheme, Path, ZkError, ZkEvent, ZkId, ZkLifetime, ZkOp, ZkOpFailure,
     ZkOpResult, ZkRead, ZkRequest, ZkResponse, ZkStat, ZkWatch, ZkWatchKind,
 };
-use zabkeeper_core::types::{Payload, Revision};
 use zabkeeper_zookeeper::Opcode;
 use zabkeeper_zookeeper::client::{
     AclItem, Create, CreateFlags, Event, ReplyHeader, Request, Response, SetWatches,

@@ -6,11 +6,11 @@
 
 use crate::clients::commands::{PROTECTED_PARENT, key_path};
 use crate::plan::op::{FIRST_TXN_KEY, PROTECTED_KEYS};
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Payload, Rng, RngExt};
+use zabkeeper_tree::api::{
     ANY_VERSION, Acl, AclEntry, AclScheme, Path, Permissions, ZkId, ZkLifetime, ZkOp, ZkRead,
     ZkRequest, ZkWatch, ZkWatchFilter, ZkWatchKind,
 };
-use zabkeeper_core::types::{Payload, Rng, RngExt};
 
 /// The digest ids of the users. Their password is [`PASSWORD`].
 const USER_IDS: [&str; 2] =

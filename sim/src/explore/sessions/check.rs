@@ -8,11 +8,11 @@ use crate::check::sessions::AppliedEntry;
 use crate::violation::{CheckResult, ensure};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use zabkeeper_core::api::{Command, Effect, Owner, Path, Query, Response, SessionError};
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Epoch, Revision, SessionId, Txid, WallTime};
 use zabkeeper_core::zab::{Entry, EntryBody, Position};
+use zabkeeper_tree::api::{Command, Effect, Owner, Path, Query, Response, SessionError};
+use zabkeeper_tree::store::Store;
 
 impl World {
     /// Applies the next entry to a replica. The result must be the same as on all other replicas.

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::sync::Arc;
-use zabkeeper_core::api::{Attachment, Command, Response, SessionCommand, SessionSeq};
 use zabkeeper_core::types::{Digest, Payload, Revision, SessionId};
+use zabkeeper_tree::api::{Attachment, Command, Response, SessionCommand, SessionSeq};
 
 #[derive(PartialEq, Eq, Hash, Debug)]
 pub(super) struct Proposal {

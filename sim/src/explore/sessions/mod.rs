@@ -5,7 +5,7 @@
 //! single search for both would have too many states. When the leader changes, the new leader keeps
 //! all committed entries and any prefix of the uncommitted ones.
 //!
-//! The search uses the production code of [`zabkeeper_core::store::Store`]. The tree decides which
+//! The search uses the production code of [`zabkeeper_tree::store::Store`]. The tree decides which
 //! commands are executed, remembered or refused, and when a leader proposes to end a session.
 
 mod check;

@@ -7,12 +7,12 @@ use crate::explore::search::SearchState;
 use crate::violation::{CheckResult, Violation, ensure};
 use std::fmt::Debug;
 use std::sync::Arc;
-use zabkeeper_core::api::{Command, Query, Response};
 use zabkeeper_core::mutants::{self, Mutant};
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::{ExpiryState, Keepalives, Store};
 use zabkeeper_core::types::{ConnId, Instant, Micros, Now, WallTime};
 use zabkeeper_core::zab::KeepaliveGrace;
+use zabkeeper_tree::api::{Command, Query, Response};
+use zabkeeper_tree::store::{ExpiryState, Keepalives, Store};
 
 /// Step of the search. Nodes and attachments are numbered from 0.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -6,13 +6,13 @@ use crate::violation::Violation;
 use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
-use zabkeeper_core::api::{
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::SessionId;
+use zabkeeper_tree::api::{
     Attachment, Command, CreateMode, MIN_SESSION_MILLIS, ParentPolicy, Path, Secret,
     SessionCommand, SessionSeq, Step, Txn,
 };
-use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::Store;
-use zabkeeper_core::types::SessionId;
+use zabkeeper_tree::store::Store;
 
 /// Secret with which clients attach to the session.
 const SESSION_SECRET: Secret = Secret::new([7; Secret::BYTES]);

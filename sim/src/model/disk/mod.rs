@@ -16,12 +16,12 @@ use queue::{DiskFile, DiskQueue, Flush, QueuedOp};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Digest, Payload, Revision, Rng, RngExt, Txid, WriteId};
 use zabkeeper_core::zab::{
     Checkpoint, Identity, JournalState, LogBase, Position, Record, RecoveredState, ReplayError,
     SnapshotItem, stream,
 };
+use zabkeeper_tree::store::Store;
 
 /// Durable state of the application.
 #[derive(Clone, Debug)]

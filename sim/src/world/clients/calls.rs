@@ -8,8 +8,8 @@ use crate::model::event::WorldEvent;
 use crate::report::trace::TraceEventKind;
 use crate::violation::{CheckResult, Violation};
 use crate::world::World;
-use zabkeeper_core::api::{CommandError, Refusal, RequestResult, Response};
 use zabkeeper_core::types::{NodeId, RequestId, RngExt};
+use zabkeeper_tree::api::{CommandError, Refusal, RequestResult, Response};
 
 impl World {
     pub(crate) fn start_calls(&mut self, calls: Vec<usize>) -> CheckResult {

@@ -15,9 +15,9 @@ use crate::violation::{CheckResult, ensure};
 use crate::world::World;
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr};
-use zabkeeper_core::api::{Refusal, VerifiedIdentity};
-use zabkeeper_core::service::{ClientFault, NodeBacklog};
 use zabkeeper_core::types::{ConnId, Instant, Micros, NodeId, Revision, RngExt};
+use zabkeeper_tree::api::{Refusal, VerifiedIdentity};
+use zabkeeper_tree::service::{ClientFault, NodeBacklog};
 use zabkeeper_zookeeper::MAX_PACKET_BYTES;
 
 /// Assumed maximum size in bytes of an answer without its values. To allow for the values, the

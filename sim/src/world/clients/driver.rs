@@ -10,13 +10,13 @@ use crate::model::net::pipe::{Packet, PipeEnd, machine_of};
 use crate::report::trace::TraceEventKind;
 use crate::violation::{CheckResult, Violation, ensure};
 use crate::world::World;
-use zabkeeper_core::api::{Op, Refusal, RequestResult, Response, SessionError};
-use zabkeeper_core::client::{
+use zabkeeper_core::types::{ConnId, Instant, Micros, NodeId, Operation, RequestId, RngExt};
+use zabkeeper_proto::client::{ClientReply, ClientRequest};
+use zabkeeper_tree::api::{Op, Refusal, RequestResult, Response, SessionError};
+use zabkeeper_tree::client::{
     Action, ClientConnection, Event, HANDSHAKE_TIMEOUT, NodeEnsemble, ReplyAction,
     Session as ClientSession, SessionState, WatchEvent,
 };
-use zabkeeper_core::types::{ConnId, Instant, Micros, NodeId, Operation, RequestId, RngExt};
-use zabkeeper_proto::client::{ClientReply, ClientRequest};
 
 /// Id of the first request on each connection, which asks for the node's status.
 const HANDSHAKE_REQUEST_ID: u64 = u64::MAX;

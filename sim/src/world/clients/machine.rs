@@ -8,10 +8,10 @@ use crate::model::machine::MachineReplies;
 use crate::rng::{RngStream, stream_rng};
 use crate::violation::{CheckResult, Violation};
 use crate::world::World;
-use zabkeeper_core::api::Op;
 use zabkeeper_core::replica::{ClientRequest, Input, Request};
 use zabkeeper_core::types::{Micros, NodeId, Payload, RequestId};
 use zabkeeper_machine::adapter::new_proposal_id;
+use zabkeeper_tree::api::Op;
 
 impl World {
     pub(super) fn submit_machine_calls(&mut self, node: NodeId, calls: Vec<usize>) -> CheckResult {

@@ -11,16 +11,16 @@ use crate::plan::bandwidth::transfer_micros;
 use crate::plan::zookeeper::ZOOKEEPER_WRITE_TRIGGER;
 use crate::violation::{CheckResult, Violation, ensure};
 use crate::world::World;
-use zabkeeper_core::api::{
-    CallerId, Command, Effect, Op, Query, Response, SessionCommand, Txn, TxnResult,
-};
 use zabkeeper_core::mutants::{self, Mutant};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientRequest, Input, Request};
-use zabkeeper_core::service::{InboundRequest, NodeBacklog, Service};
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, EntryMeta, Instant, Micros, NodeId, Revision};
 use zabkeeper_core::zab::Event;
+use zabkeeper_tree::api::{
+    CallerId, Command, Effect, Op, Query, Response, SessionCommand, Txn, TxnResult,
+};
+use zabkeeper_tree::service::{InboundRequest, NodeBacklog, Service};
+use zabkeeper_tree::store::Store;
 
 impl World {
     /// Calls `action` with the service of a process and its connections, then carries out and

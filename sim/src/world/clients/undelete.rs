@@ -4,8 +4,8 @@ use crate::clients::commands::PROTECTED_PARENT;
 use crate::model::event::WorldEvent;
 use crate::rng::{RngStream, stream_rng};
 use crate::world::World;
-use zabkeeper_core::api::{Command, Path};
 use zabkeeper_core::types::{Revision, RngExt};
+use zabkeeper_tree::api::{Command, Path};
 
 /// Chance that a run with ZooKeeper clients has this operator.
 const OPERATOR_PPM: u32 = 500_000;

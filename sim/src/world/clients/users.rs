@@ -12,12 +12,12 @@ use crate::plan::fault::HostileKind;
 use crate::rng::{RngStream, stream_rng};
 use crate::violation::CheckResult;
 use crate::world::World;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{NodeId, RngExt};
+use zabkeeper_proto::client::{ClientReply, ClientRequest};
+use zabkeeper_tree::api::{
     AccessResponse, CommandError, Op, Refusal, RequestResult, Response, SessionError,
     VerifiedIdentity, WatchStatus,
 };
-use zabkeeper_core::types::{NodeId, RngExt};
-use zabkeeper_proto::client::{ClientReply, ClientRequest};
 
 /// Id of the admin's client. The clients of the users follow.
 const ADMIN_CLIENT_ID: u32 = 4_000;

@@ -4,9 +4,9 @@ use crate::check::watches::{AclScope, WatchChecker};
 use crate::clients::processes::{ClientMachine, FIRST_WATCHER_ID, is_application_client};
 use crate::model::event::WorldEvent;
 use crate::world::World;
-use zabkeeper_core::api::{Path, Watch, WatchScope};
-use zabkeeper_core::client::Watcher;
 use zabkeeper_core::types::{Instant, Micros, NodeId, Revision, RngExt};
+use zabkeeper_tree::api::{Path, Watch, WatchScope};
+use zabkeeper_tree::client::Watcher;
 
 /// Paths that the clients watch. A watch covers the key itself, its children or its whole subtree.
 const WATCHED_PATHS: [(&str, WatchScope); 5] = [

@@ -8,9 +8,9 @@ use crate::rng::{RngStream, stream_rng};
 use crate::violation::{CheckResult, ensure};
 use crate::world::World;
 use std::net::Ipv4Addr;
-use zabkeeper_core::api::{ZOOKEEPER_FEATURE_LEVEL, ZkWatchCounts};
 use zabkeeper_core::types::{ConnId, NodeId, RngExt};
 use zabkeeper_core::zab::RoleStatus;
+use zabkeeper_tree::api::{ZOOKEEPER_FEATURE_LEVEL, ZkWatchCounts};
 
 /// Id of the first ZooKeeper client.
 const FIRST_ZOOKEEPER_CLIENT_ID: u32 = 3_000;

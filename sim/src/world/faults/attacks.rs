@@ -8,11 +8,11 @@ use crate::report::describe;
 use crate::rng::{RngStream, stream_rng};
 use crate::violation::CheckResult;
 use crate::world::World;
-use zabkeeper_core::api::{Command, Path, Query};
 use zabkeeper_core::types::{
     BootToken, Epoch, Incarnation, NodeId, ReadLevel, Revision, RngExt, Round, Txid,
 };
 use zabkeeper_core::zab::{Candidate, Event, Message, PeerState, Record, ReplayStamp, Vote};
+use zabkeeper_tree::api::{Command, Path, Query};
 
 /// Lowest client id that a flood uses. All other clients have lower ids.
 const FIRST_FLOOD_CLIENT_ID: u32 = 5_000;

@@ -7,12 +7,12 @@ use crate::plan::fault::MemberChange;
 use crate::violation::CheckResult;
 use crate::world::World;
 use std::sync::Arc;
-use zabkeeper_core::api::ZOOKEEPER_FEATURE_LEVEL;
 use zabkeeper_core::types::{ChangeId, Incarnation, NodeId, RngExt};
 use zabkeeper_core::zab::{
     AdminRequest, ChangeRequest, ChangeStep, Event, Identity, JoinInfo, LogBase,
     MIN_RECONFIG_LEVEL, Member, MemberKind, Membership, TargetRole,
 };
+use zabkeeper_tree::api::ZOOKEEPER_FEATURE_LEVEL;
 
 impl World {
     /// True if the run has additional machines that can become members.

@@ -6,9 +6,9 @@ use crate::plan::fault::Fault;
 use crate::rng::{RngStream, stream_rng};
 use crate::violation::{CheckResult, Violation};
 use crate::world::World;
-use zabkeeper_core::api::RequestResult;
 use zabkeeper_core::types::{NodeId, RngExt};
 use zabkeeper_core::zab::{Event, HaltReason};
+use zabkeeper_tree::api::RequestResult;
 
 impl World {
     pub(crate) fn pause_process(&mut self, node: NodeId, duration: u64) {

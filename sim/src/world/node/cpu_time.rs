@@ -8,11 +8,11 @@ use crate::model::size;
 use crate::plan::bandwidth::transfer_micros;
 use crate::violation::CheckResult;
 use crate::world::World;
-use zabkeeper_core::api::Query;
 use zabkeeper_core::replica::{ClientOutput, Input, Outputs};
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{NodeId, Txid};
 use zabkeeper_core::zab::{Action, Event};
+use zabkeeper_tree::api::Query;
+use zabkeeper_tree::store::Store;
 
 /// Fixed work for each input, reply and simple action, expressed as a number of bytes. At 200 MB/s,
 /// it takes one microsecond.

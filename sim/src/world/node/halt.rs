@@ -8,9 +8,9 @@ use crate::report::describe;
 use crate::violation::{CheckResult, Violation};
 use crate::world::World;
 use zabkeeper_core::replica::Outputs;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{Action, HaltReason};
+use zabkeeper_tree::store::Store;
 
 impl World {
     /// Ends the process of a node that halts. Checks that the node had a reason to halt.

@@ -4,11 +4,11 @@ use crate::model::disk::queue::DiskFile;
 use crate::model::event::WorldEvent;
 use crate::violation::{CheckResult, Violation};
 use crate::world::World;
-use zabkeeper_core::api::{Command, Query};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientRequest, Request};
 use zabkeeper_core::types::{NodeId, RequestId};
 use zabkeeper_core::zab::Event;
+use zabkeeper_tree::api::{Command, Query};
 
 /// Microseconds between two checks of the free space.
 const SPACE_POLL_MICROS: u64 = 100_000;

@@ -8,10 +8,10 @@ use crate::plan::fault::Fault;
 use crate::rng::{RngStream, stream_rng};
 use crate::violation::{CheckResult, Violation};
 use crate::world::World;
-use zabkeeper_core::api::{DERIVED_PASSWORDS_FEATURE_LEVEL, ZOOKEEPER_FEATURE_LEVEL};
 use zabkeeper_core::replica::{Outputs, Replica};
 use zabkeeper_core::types::{BootToken, Micros, NodeId, Version, VersionRange};
 use zabkeeper_core::zab::{HaltReason, MIN_RECONFIG_LEVEL};
+use zabkeeper_tree::api::{DERIVED_PASSWORDS_FEATURE_LEVEL, ZOOKEEPER_FEATURE_LEVEL};
 
 impl World {
     /// Starts the process of a node. Does nothing if the machine has been started since this start

@@ -11,11 +11,11 @@ use crate::report::trace::TraceEventKind;
 use crate::violation::CheckResult;
 use crate::world::World;
 use crate::world::faults::firewall;
-use zabkeeper_core::api::Query;
 use zabkeeper_core::replica::{ClientOutput, Input, Outputs};
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{NodeId, RngExt};
 use zabkeeper_core::zab::{Event, Message};
+use zabkeeper_tree::api::Query;
+use zabkeeper_tree::store::Store;
 
 impl World {
     pub(crate) fn deliver(&mut self, node: NodeId, event: Event) -> CheckResult {

@@ -9,11 +9,11 @@ use crate::report::trace::TraceEventKind;
 use crate::violation::{CheckResult, Violation};
 use crate::world::World;
 use std::sync::Arc;
-use zabkeeper_core::api::Query;
 use zabkeeper_core::replica::{ClientRequest, Input, Outputs, Request};
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, NodeId, ReadLevel};
 use zabkeeper_core::zab::{Action, Event, Membership, Message, Note};
+use zabkeeper_tree::api::Query;
+use zabkeeper_tree::store::Store;
 
 impl World {
     /// Records which linearizable reads a leader accepts, and which heartbeats its followers

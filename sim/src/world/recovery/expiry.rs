@@ -3,8 +3,8 @@
 
 use crate::violation::{Violation, ensure};
 use crate::world::World;
-use zabkeeper_core::api::{KeyValue, Owner};
 use zabkeeper_core::types::NodeId;
+use zabkeeper_tree::api::{KeyValue, Owner};
 
 /// The run does not wait for longer timeouts, because simulating them takes too long.
 const MAX_AWAITED_TIMEOUT_MILLIS: u64 = 3_000;

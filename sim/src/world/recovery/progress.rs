@@ -8,9 +8,9 @@ use crate::model::quiet_period::{QuietPeriod, RecoveryProbe};
 use crate::plan::op::{OpKind, PlannedOp};
 use crate::world::World;
 use std::collections::BTreeSet;
-use zabkeeper_core::api::RequestResult;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::RoleStatus;
+use zabkeeper_tree::api::RequestResult;
 
 /// Identifies the test write of the client that may use any node. Every other test request goes to
 /// one particular node.

@@ -1,11 +1,11 @@
 //! Tokens, verified identities, and the callers that these resolve to.
 
 use super::name::AccessName;
-use crate::types::Revision;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 use core::hash::{Hash, Hasher};
+use zabkeeper_core::types::Revision;
 
 /// Size of a token and of its digest, in bytes.
 pub const TOKEN_BYTES: usize = 32;

@@ -4,9 +4,9 @@ use super::identity::{TokenDigest, VerifiedIdentity};
 use super::name::AccessName;
 use super::role::{AccessMode, Grant, Permission};
 use crate::api::path::Path;
-use crate::types::Revision;
 use alloc::string::String;
 use alloc::vec::Vec;
+use zabkeeper_core::types::Revision;
 
 /// A change of users, roles or the access mode. It needs [`Permission::Admin`] in every mode.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

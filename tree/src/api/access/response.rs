@@ -4,10 +4,10 @@ use super::identity::{CallerId, UserId};
 use super::name::AccessName;
 use super::role::{AccessMode, Grant};
 use crate::api::path::Path;
-use crate::types::Revision;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
+use zabkeeper_core::types::Revision;
 
 /// Response to an [`AccessCommand`](crate::api::AccessCommand), an
 /// [`AccessQuery`](crate::api::AccessQuery) or [`Op::Authenticate`](crate::api::Op::Authenticate).

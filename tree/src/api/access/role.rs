@@ -1,8 +1,8 @@
 //! Permissions, and the mode that decides whether they are enforced.
 
 use crate::api::path::Path;
-use crate::types::Version;
 use core::fmt;
+use zabkeeper_core::types::Version;
 
 /// Users and roles exist from this feature level on.
 pub const ACCESS_FEATURE_LEVEL: Version = crate::api::zookeeper::write::ZOOKEEPER_FEATURE_LEVEL;

@@ -1,7 +1,7 @@
 //! The passwords that ZooKeeper gives its sessions.
 
 use crate::api::session::Secret;
-use crate::types::{SessionId, Version};
+use zabkeeper_core::types::{SessionId, Version};
 
 /// The feature level from which a new session can get its [`session_password`].
 pub const DERIVED_PASSWORDS_FEATURE_LEVEL: Version = Version::new(5);

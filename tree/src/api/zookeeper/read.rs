@@ -5,9 +5,9 @@ use super::error::ZkError;
 use super::watch::ZkWatch;
 use crate::api::path::Path;
 use crate::api::session::Attachment;
-use crate::types::Revision;
 use alloc::string::String;
 use alloc::vec::Vec;
+use zabkeeper_core::types::Revision;
 
 /// A read that keeps its place among the writes of its connection, and counts as a keepalive.
 ///

@@ -6,8 +6,8 @@ use super::watch::{ZkWatch, ZkWatchFilter};
 use super::write::ZkOp;
 use crate::api::path::Path;
 use crate::api::session::Secret;
-use crate::types::{Revision, SessionId};
 use alloc::vec::Vec;
+use zabkeeper_core::types::{Revision, SessionId};
 
 /// A packet of a ZooKeeper client. Each gets exactly one [`ZkResponse`](crate::api::ZkResponse), in
 /// order, unless the connection is closed first.

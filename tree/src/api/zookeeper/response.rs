@@ -6,8 +6,8 @@ use super::names::NameList;
 use super::watch::{ZkEvent, ZkWatch};
 use crate::api::path::Path;
 use crate::api::session::Secret;
-use crate::types::{Payload, SessionId};
 use alloc::vec::Vec;
+use zabkeeper_core::types::{Payload, SessionId};
 
 /// The metadata of a node, with ZooKeeper's fields.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]

@@ -4,9 +4,9 @@ use super::acl::{Acl, ZkIds};
 use super::error::ZkError;
 use crate::api::path::Path;
 use crate::api::session::Secret;
-use crate::types::{ClusterId, Payload, Revision, SessionId, Version};
 use alloc::string::String;
 use alloc::vec::Vec;
+use zabkeeper_core::types::{ClusterId, Payload, Revision, SessionId, Version};
 
 /// The feature level from which an ensemble accepts a [`ZkCommand`].
 pub const ZOOKEEPER_FEATURE_LEVEL: Version = Version::new(4);

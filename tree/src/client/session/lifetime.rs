@@ -8,8 +8,8 @@ use crate::api::{
 };
 use crate::client::connection::NodeEnsemble;
 use crate::client::types::Action;
-use crate::types::{ConnId, Instant, Micros, RequestId};
 use alloc::vec::Vec;
+use zabkeeper_core::types::{ConnId, Instant, Micros, RequestId};
 
 /// The client's lease is shorter than the timeout by this fraction of it. This allows
 /// for clocks that run at different speeds, for example while chrony corrects one of them.

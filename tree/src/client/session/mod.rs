@@ -21,11 +21,11 @@ use crate::api::{
     Attachment, Command, Op, Refusal, RequestResult, Response, Secret, SessionCommand,
     SessionError, SessionInfo,
 };
-use crate::types::{Instant, Micros, Operation, RequestId, Revision, SessionId};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 pub(super) use pending_write::session_ended_result;
 use pending_write::{CallerRequest, PendingWrite, SendState, noop_command};
+use zabkeeper_core::types::{Instant, Micros, Operation, RequestId, Revision, SessionId};
 
 mod lifetime;
 mod pending_write;

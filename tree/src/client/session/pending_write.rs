@@ -1,7 +1,7 @@
 //! A write of a session, from its submission to its result.
 
 use crate::api::{Command, Refusal, RequestResult, Response, SessionError, Txn};
-use crate::types::{Instant, RequestId, Revision};
+use zabkeeper_core::types::{Instant, RequestId, Revision};
 
 /// A request for whose result the caller waits.
 #[derive(Clone, Copy, Debug)]

@@ -6,8 +6,8 @@ use super::{
 use crate::api::{Command, Op, Query, RequestResult, Response, SessionCommand, SessionError};
 use crate::client::connection::{denial_reason, handshake_denial_result};
 use crate::client::types::Action;
-use crate::types::{Instant, Micros, ReadLevel};
 use alloc::vec::Vec;
+use zabkeeper_core::types::{Instant, Micros, ReadLevel};
 
 impl Session {
     /// True if the client needs a session, because it has writes or must attach an existing

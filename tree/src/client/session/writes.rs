@@ -8,9 +8,9 @@ use crate::api::{
 };
 use crate::client::connection::denial_reason;
 use crate::client::types::Action;
-use crate::types::{ConnId, Instant};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use zabkeeper_core::types::{ConnId, Instant};
 
 /// Number of successful writes after which [`Session::in_flight_write_limit`] grows by one.
 const WRITES_PER_WINDOW_INCREASE: u64 = 32;

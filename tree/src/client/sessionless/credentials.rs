@@ -6,9 +6,9 @@ use super::requests::CredentialRefusal;
 use crate::api::Refusal;
 use crate::client::connection::handshake_denial_result;
 use crate::client::types::Action;
-use crate::types::{ConnId, Instant, Operation};
 use alloc::vec::Vec;
 use core::mem;
+use zabkeeper_core::types::{ConnId, Instant, Operation};
 
 impl<O: Operation> Client<O> {
     /// Handles [`ReplyAction::Refused`](crate::client::ReplyAction::Refused). This is like

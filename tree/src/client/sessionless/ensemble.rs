@@ -7,9 +7,9 @@ use super::{ActiveConn, Client};
 use crate::api::{Refusal, RequestResult};
 use crate::client::connection::NodeEnsemble;
 use crate::client::types::Action;
-use crate::types::{ClusterId, ConnId, Instant, Operation, Revision};
 use alloc::string::ToString;
 use alloc::vec::Vec;
+use zabkeeper_core::types::{ClusterId, ConnId, Instant, Operation, Revision};
 
 /// The text of [`RequestResult::Invalid`] for a request that contains a revision of an earlier
 /// ensemble.

@@ -13,11 +13,13 @@ use super::backoff::Backoff;
 use super::connection::is_watch;
 use super::types::{Action, Config, Event};
 use crate::api::{Op, RequestResult};
-use crate::types::{ClusterId, ConnId, Instant, Micros, Operation, RequestId, Revision, Rng};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
 use requests::{ConnState, CredentialRefusal, PendingRequest, SentRequest};
+use zabkeeper_core::types::{
+    ClusterId, ConnId, Instant, Micros, Operation, RequestId, Revision, Rng,
+};
 
 /// The connection on which new requests are sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,7 +1,7 @@
 //! Deliberately wrong code: bugs planted in the client, which tests must find.
 
 use super::Client;
-use crate::types::Operation;
+use zabkeeper_core::types::Operation;
 
 impl<O: Operation> Client<O> {
     /// Planted bug: the client forgets expired requests, and then mistakes their late replies for

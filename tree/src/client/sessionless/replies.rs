@@ -5,9 +5,9 @@ use super::{ActiveConn, Client};
 use crate::api::{Refusal, RequestResult};
 use crate::client::backoff::Backoff;
 use crate::client::types::Action;
-use crate::types::{ConnId, Micros, Operation};
 use alloc::vec::Vec;
 use core::mem;
+use zabkeeper_core::types::{ConnId, Micros, Operation};
 
 /// Time for which the client remembers that a node had no space for a write.
 const NO_SPACE_REFUSAL_TTL: Micros = Micros::millis(5_000);

@@ -1,8 +1,8 @@
 //! The requests of a client that have not ended, and the connections on which they wait.
 
 use crate::api::Refusal;
-use crate::types::{ClusterId, Instant, Operation, RequestId};
 use alloc::collections::VecDeque;
+use zabkeeper_core::types::{ClusterId, Instant, Operation, RequestId};
 
 /// A request that has not ended.
 #[derive(Clone, Debug)]

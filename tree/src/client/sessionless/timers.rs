@@ -4,8 +4,8 @@ use super::requests::{ConnState, PendingRequest, is_repeatable};
 use super::{ActiveConn, Client};
 use crate::api::{Refusal, RequestResult};
 use crate::client::types::Action;
-use crate::types::{ConnId, Instant, Micros, Operation, RequestId};
 use alloc::vec::Vec;
+use zabkeeper_core::types::{ConnId, Instant, Micros, Operation, RequestId};
 
 /// Maximum number of times that [`attempt_timeout`](crate::client::Config::attempt_timeout) is
 /// doubled for a request.

@@ -5,9 +5,9 @@ use crate::api::{
     Command, Op, Refusal, RequestResult, Response, Secret, SessionCommand, SessionError, Stat,
 };
 use crate::client::{Action, Config, Event, Session, SessionConfig, SessionState};
-use crate::types::{ConnId, Instant, Micros, RequestId};
 use alloc::vec::Vec;
 use core::assert_matches;
+use zabkeeper_core::types::{ConnId, Instant, Micros, RequestId};
 
 const CONN: ConnId = ConnId::new(1);
 const DENIED: Response = Response::Session(Err(SessionError::Denied));

@@ -10,11 +10,11 @@ use crate::client::{
     Action, ClientConnection, Config, Event, ReplyAction, Session, SessionConfig,
     USERS_UNSUPPORTED_MESSAGE, Watcher,
 };
-use crate::types::{ConnId, Micros, SessionId};
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::vec::Vec;
+use zabkeeper_core::types::{ConnId, Micros, SessionId};
 
 #[test]
 fn connection_opens_only_after_the_token_is_accepted() {

@@ -11,10 +11,10 @@ use crate::client::{
     Action, AnyClient, Client, Config, Event, NodeEnsemble, Position, SessionConfig, SessionState,
     WatchEvent, Watcher,
 };
-use crate::types::{ClusterId, ConnId, Micros, ReadLevel, RequestId, Revision, SessionId};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::assert_matches;
+use zabkeeper_core::types::{ClusterId, ConnId, Micros, ReadLevel, RequestId, Revision, SessionId};
 
 const FIRST_ENSEMBLE: NodeEnsemble = NodeEnsemble::Serving(ClusterId::new(1));
 const SECOND_ENSEMBLE: NodeEnsemble = NodeEnsemble::Serving(ClusterId::new(2));

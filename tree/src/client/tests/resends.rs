@@ -4,13 +4,13 @@ use super::ms;
 use super::sessions::path;
 use crate::api::{Command, Op, ParentPolicy, RequestResult, Response, Secret, Step, Txn};
 use crate::client::{Action, Config, Event, Session, SessionConfig};
-use crate::replica::application::Application;
 use crate::store::Store;
-use crate::types::{EntryMeta, Micros, RequestId, Revision, WallTime};
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
 use core::mem;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{EntryMeta, Micros, RequestId, Revision, WallTime};
 
 /// A client with a session, its time in milliseconds, and its latest actions.
 struct SessionHarness {

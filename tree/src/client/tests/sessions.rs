@@ -9,10 +9,12 @@ use crate::api::{
 use crate::client::{
     Action, AnyClient, Client, Config, Event, Session, SessionConfig, SessionState,
 };
-use crate::types::{ConnId, Instant, Micros, ReadLevel, RequestId, Revision, SessionId, WallTime};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::assert_matches;
+use zabkeeper_core::types::{
+    ConnId, Instant, Micros, ReadLevel, RequestId, Revision, SessionId, WallTime,
+};
 
 pub(super) fn path(text: &str) -> Path {
     Path::parse(text).unwrap()

@@ -7,10 +7,10 @@ use crate::api::{
     Watch, WatchReport, WatchScope, WatchStatus,
 };
 use crate::client::{Action, Config, Event, WatchEvent, Watcher};
-use crate::types::{ConnId, ReadLevel, Revision};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::assert_matches;
+use zabkeeper_core::types::{ConnId, ReadLevel, Revision};
 
 fn key_value(text: &str) -> KeyValue {
     KeyValue { path: path(text), value: Some(vec![1].into()), stat: Stat::default() }

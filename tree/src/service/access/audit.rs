@@ -8,7 +8,7 @@ use crate::api::{
 };
 use crate::service::Service;
 use crate::store::{AccessTable, Store};
-use crate::types::{ConnId, RequestId, Revision};
+use zabkeeper_core::types::{ConnId, RequestId, Revision};
 
 impl Service {
     pub(in crate::service) fn audit_actor(&self, conn_id: ConnId) -> AuditActor {

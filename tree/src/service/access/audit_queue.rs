@@ -3,12 +3,12 @@
 use crate::api::{
     AccessName, AccessResponse, AclDenial, CallerId, Grant, Path, RequestResult, Response,
 };
-use crate::types::{RequestId, Revision};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
 use core::net::IpAddr;
+use zabkeeper_core::types::{RequestId, Revision};
 
 /// Further refusals are only counted until the runtime takes the events. Changes have the same
 /// number of places again, so that refusals cannot displace them.
@@ -69,7 +69,7 @@ pub enum AuditKind {
     RecursiveDelete { path: Path },
     /// A client has asked to end a session that has ephemeral keys, and that it does not use. The log
     /// entry does not tell this from a client that closes its own session.
-    SessionKill { session: crate::types::SessionId },
+    SessionKill { session: zabkeeper_core::types::SessionId },
 }
 
 /// A change of users, roles or the mode that has no result yet.

@@ -7,7 +7,7 @@
 use crate::api::{CallerId, Command, Op, Query};
 use crate::service::Service;
 use crate::service::transport::Freshness;
-use crate::types::{ConnId, ReadLevel};
+use zabkeeper_core::types::{ConnId, ReadLevel};
 
 impl Service {
     /// True if the node cannot tell yet what the roles of its users allow.

@@ -6,8 +6,8 @@ use crate::api::{CallerId, Command, Op, Path, Permission, Query, Step, ZkRead};
 use crate::service::Service;
 use crate::service::budget::MAX_SMALL_VALUE_BYTES;
 use crate::service::transport::Transport;
-use crate::types::ConnId;
 use alloc::boxed::Box;
+use zabkeeper_core::types::ConnId;
 
 impl Service {
     fn caller_of(&self, conn_id: ConnId) -> CallerId {

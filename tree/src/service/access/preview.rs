@@ -6,8 +6,8 @@ use crate::api::{CallerId, Grant, Path, Permission};
 use crate::service::Service;
 use crate::service::conn::{Conn, Protocol, ZkStage};
 use crate::store::AccessTable;
-use crate::types::ConnId;
 use alloc::vec::Vec;
+use zabkeeper_core::types::ConnId;
 
 /// So one client cannot fill the audit queue. The change that grants these reports the next ones.
 const MAX_REPORTED_WATCHES_PER_CONN: usize = 16;

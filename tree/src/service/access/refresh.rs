@@ -9,9 +9,9 @@ use crate::service::conn::Protocol;
 use crate::service::transport::Transport;
 use crate::service::{Service, WatcherId};
 use crate::store::{AccessTable, AclChanges};
-use crate::types::{ConnId, Version};
 use alloc::vec::Vec;
 use core::mem;
+use zabkeeper_core::types::{ConnId, Version};
 
 impl Service {
     fn set_feature_level(&mut self, level: Version) {

@@ -13,9 +13,9 @@ use crate::service::Service;
 use crate::service::conn::{BlockedOn, Conn, ReceivedRequest};
 use crate::service::transport::{Transport, status_result};
 use crate::store::AccessTable;
-use crate::types::{ConnId, Instant, Operation, ReadLevel, slot_index};
 use alloc::boxed::Box;
 use alloc::string::ToString;
+use zabkeeper_core::types::{ConnId, Instant, Operation, ReadLevel, slot_index};
 
 /// Why a request does not start now.
 enum Interruption {

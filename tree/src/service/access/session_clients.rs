@@ -5,8 +5,8 @@ use crate::service::Service;
 use crate::service::conn::{Conn, ZkStage};
 use crate::service::transport::Transport;
 use crate::store::Store;
-use crate::types::{ConnId, SessionId};
 use alloc::collections::BTreeMap;
+use zabkeeper_core::types::{ConnId, SessionId};
 
 /// Examining this many connections takes about as long as a small request.
 const CONNS_PER_WORK_UNIT: usize = 16;

@@ -5,9 +5,9 @@ use super::audit_queue::AuditEvent;
 use crate::api::{AccessName, CallerId, VerifiedIdentity};
 use crate::service::Service;
 use crate::service::conn::Protocol;
-use crate::types::ConnId;
-use crate::zab::Status;
 use alloc::vec::Vec;
+use zabkeeper_core::types::ConnId;
+use zabkeeper_core::zab::Status;
 
 impl Service {
     /// Declares that a new connection uses TLS, and what its certificate proves. Must directly

@@ -4,9 +4,9 @@ use super::audit_queue::AuditQueue;
 use crate::api::{CallerId, Grant, VerifiedIdentity};
 use crate::service::conn::{AccessPolicy, EvictionRank};
 use crate::service::transport::Freshness;
-use crate::types::{ConnId, Revision};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use zabkeeper_core::types::{ConnId, Revision};
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::service) struct ServiceAccess {

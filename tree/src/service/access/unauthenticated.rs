@@ -4,7 +4,7 @@
 use crate::service::Service;
 use crate::service::conn::{EvictionRank, ServiceLevel};
 use crate::service::transport::{ClientFault, Transport};
-use crate::types::ConnId;
+use zabkeeper_core::types::ConnId;
 
 const MAX_UNAUTHENTICATED_CONNS: usize = 256;
 /// Limits the work of one loop iteration after all clients have lost their access.

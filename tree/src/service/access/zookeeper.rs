@@ -12,10 +12,10 @@ use crate::service::Service;
 use crate::service::conn::{Protocol, ResultAction, ZkStage};
 use crate::service::transport::ClientFault;
 use crate::store::AccessTable;
-use crate::types::ConnId;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::mem;
+use zabkeeper_core::types::ConnId;
 
 /// These words only show that the process is alive.
 const PUBLIC_WORDS: [[u8; 4]; 2] = [*b"ruok", *b"isro"];

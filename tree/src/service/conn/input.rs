@@ -2,8 +2,8 @@
 
 use crate::api::{Op, Query, Refusal, RequestResult, Response};
 use crate::service::transport::{InboundRequest, SocketReadResult};
-use crate::types::{Instant, Micros, ReadLevel, RequestId, Revision};
 use alloc::boxed::Box;
+use zabkeeper_core::types::{Instant, Micros, ReadLevel, RequestId, Revision};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum ReadState {

@@ -24,7 +24,6 @@ use super::budget::{MAX_UNRESERVED_BYTES, MemoryBudget, ResourceCharge};
 use super::limits::Limits;
 use super::transport::{ClientFault, InboundRequest, MAX_REQUEST_TIMEOUT, SocketWriteResult};
 use crate::api::Refusal;
-use crate::types::{Instant, Micros, RequestId, SessionId};
 use access::ConnAccess;
 use core::net::IpAddr;
 use input::ConnInput;
@@ -32,6 +31,7 @@ use memory::ConnMemory;
 use output::ConnOutput;
 use pipeline::Pipeline;
 use watches::ConnWatches;
+use zabkeeper_core::types::{Instant, Micros, RequestId, SessionId};
 
 /// Number of requests that a connection may have in progress even if their replies are expected to
 /// be large.

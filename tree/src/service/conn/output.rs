@@ -1,7 +1,7 @@
 //! The sending side of a connection: its send buffer, and how fast the client empties it.
 
 use crate::service::transport::SocketWriteResult;
-use crate::types::{Instant, Micros};
+use zabkeeper_core::types::{Instant, Micros};
 
 #[derive(Clone, Copy, Debug, Default)]
 enum SendState {

@@ -3,9 +3,9 @@
 use super::written_values::WrittenValues;
 use crate::api::{RequestResult, Response};
 use crate::service::budget::{MESSAGE_OVERHEAD_BYTES, reply_memory_bytes};
-use crate::types::{Instant, RequestId, SessionId};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use zabkeeper_core::types::{Instant, RequestId, SessionId};
 
 /// Expected size of the first reply on a connection.
 const INITIAL_REPLY_ESTIMATE_BYTES: usize = 16 << 10;

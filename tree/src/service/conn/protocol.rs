@@ -3,8 +3,8 @@
 use super::watches::{ActiveWatch, ConnWatches};
 use super::zookeeper::{ZkConn, ZkStage};
 use crate::service::transport::ClientFault;
-use crate::types::Micros;
 use alloc::boxed::Box;
+use zabkeeper_core::types::Micros;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Protocol {

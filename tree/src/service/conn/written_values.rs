@@ -2,8 +2,8 @@
 //! them, although the tree does not have them yet.
 
 use crate::api::{Command, Path, Step, ZkCommand, ZkOp};
-use crate::types::{Payload, RequestId};
 use alloc::vec::Vec;
+use zabkeeper_core::types::{Payload, RequestId};
 
 /// The replies to a full pipeline of smaller values fit into a connection's default limit. Few
 /// larger writes are in progress at once, so a linear search suffices.

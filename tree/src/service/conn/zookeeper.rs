@@ -6,8 +6,8 @@ use crate::api::{
 };
 use crate::service::budget::MESSAGE_OVERHEAD_BYTES;
 use crate::service::transport::ClientFault;
-use crate::types::{Instant, Micros, RequestId, Revision};
 use alloc::collections::{BTreeSet, VecDeque};
+use zabkeeper_core::types::{Instant, Micros, RequestId, Revision};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ZkStage {

@@ -5,16 +5,16 @@ use crate::api::{
     Command, Effect, KeyValue, Op, OperatorRequest, Page, Path, Refusal, Response, RevisionChanges,
     Stat, Token, TokenDigest, Watch, WatchReport, WatchScope, WatchStatus, ZkWatchCounts,
 };
-use crate::replica::{Replica, Request};
 use crate::store::Store;
-use crate::types::{ClusterId, Incarnation, Micros, NodeId, Payload, ReadLevel};
-use crate::zab::{Membership, Status};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec;
 use core::mem;
 use core::net::Ipv4Addr;
+use zabkeeper_core::replica::{Replica, Request};
+use zabkeeper_core::types::{ClusterId, Incarnation, Micros, NodeId, Payload, ReadLevel};
+use zabkeeper_core::zab::{Membership, Status};
 
 mod access;
 mod deadlines;

@@ -1,8 +1,8 @@
 //! Tests of operators' requests, which the transport executes instead of the replica.
 
 use super::*;
-use crate::zab::AdminRequest;
 use core::assert_matches;
+use zabkeeper_core::zab::AdminRequest;
 
 const MOVE_LEADER: OperatorRequest = OperatorRequest::Execute(AdminRequest::MoveLeader(None));
 

@@ -6,10 +6,10 @@ use crate::api::{
     SessionInfo, Txn, ZkCommand, ZkConnect, ZkError, ZkEvent, ZkEventKind, ZkId, ZkIds, ZkOp,
     ZkRead, ZkRequest, ZkResponse, ZkStat, ZkWatch, ZkWatchCounts, ZkWatchFilter, ZkWatchKind,
 };
-use crate::types::{Now, WallTime};
 use alloc::format;
 use alloc::string::String;
 use core::assert_matches;
+use zabkeeper_core::types::{Now, WallTime};
 
 mod feature_levels;
 mod late_replies;

@@ -2,9 +2,9 @@
 
 use super::lease::StallDetector;
 use crate::service::conn::ZkConn;
-use crate::types::{ConnId, Instant, Micros};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use zabkeeper_core::types::{ConnId, Instant, Micros};
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::service) struct ZkAvailability {

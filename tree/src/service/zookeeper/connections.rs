@@ -5,10 +5,10 @@ use crate::api::ZkWatchCounts;
 use crate::service::Service;
 use crate::service::conn::{Protocol, ZkConn};
 use crate::service::transport::ClientFault;
-use crate::types::{ConnId, Micros, Now};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::mem;
+use zabkeeper_core::types::{ConnId, Micros, Now};
 
 impl Service {
     /// Declares that a new connection speaks ZooKeeper's protocol. Must directly follow

@@ -9,9 +9,9 @@ use crate::service::Service;
 use crate::service::budget::MESSAGE_OVERHEAD_BYTES;
 use crate::service::conn::Protocol;
 use crate::service::transport::{ClientFault, Reply, Transport};
-use crate::types::{ConnId, Revision};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+use zabkeeper_core::types::{ConnId, Revision};
 
 /// The progress in firing the watches for one entry.
 #[derive(Default)]

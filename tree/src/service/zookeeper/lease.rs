@@ -9,7 +9,7 @@
 //! leader, because it then keeps reporting keepalives. After a stall, it first renews the lease.
 
 use crate::service::conn::ZkConn;
-use crate::types::{Instant, Micros, Now};
+use zabkeeper_core::types::{Instant, Micros, Now};
 
 /// The two clocks may drift apart by this much unnoticed. The leader ends a session at least this
 /// much later than its timeout requires.

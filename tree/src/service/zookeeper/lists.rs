@@ -9,8 +9,8 @@ use crate::api::{Command, RequestResult, Response, ZkCommand, ZkOp, ZkRead, ZkRe
 use crate::service::Service;
 use crate::service::budget::MESSAGE_OVERHEAD_BYTES;
 use crate::service::transport::{ClientFault, Transport};
-use crate::types::{ConnId, RequestId};
 use core::slice;
+use zabkeeper_core::types::{ConnId, RequestId};
 
 /// Covers the length, the slashes and the sequence number of a name in a list.
 const NAME_OVERHEAD_BYTES: usize = 32;

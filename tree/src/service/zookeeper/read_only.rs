@@ -10,8 +10,8 @@ use crate::api::{Attachment, ZOOKEEPER_FEATURE_LEVEL, ZkConnect, ZkError, ZkRead
 use crate::service::Service;
 use crate::service::conn::{ResultAction, ZkConn, ZkStage};
 use crate::service::transport::{ClientFault, Freshness, Transport};
-use crate::types::{ConnId, Micros, SessionId};
 use alloc::vec::Vec;
+use zabkeeper_core::types::{ConnId, Micros, SessionId};
 
 impl Service {
     /// Lets the node serve reads to ZooKeeper's clients once it has looked for a leader for so long

@@ -5,7 +5,7 @@ use super::requests::fault_of_uncertain_result;
 use crate::api::{RequestResult, Response};
 use crate::service::Service;
 use crate::service::conn::LeaseRenewal;
-use crate::types::{ConnId, Instant, ReadLevel, slot_index};
+use zabkeeper_core::types::{ConnId, Instant, ReadLevel, slot_index};
 
 impl Service {
     /// Starts a renewal if the connection needs one. Returns true while its output must wait.

@@ -13,9 +13,9 @@ use crate::service::conn::{
 use crate::service::limits::Limits;
 use crate::service::transport::{ClientFault, Transport};
 use crate::store::MAX_VALUE_BYTES;
-use crate::types::{ConnId, Micros, ReadLevel, RequestId, Revision};
 use alloc::boxed::Box;
 use core::mem;
+use zabkeeper_core::types::{ConnId, Micros, ReadLevel, RequestId, Revision};
 
 /// Work of answering a four-letter word, in small requests. Some words list all connections.
 const FOUR_LETTER_WORD_WORK_UNITS: usize = 256;

@@ -9,8 +9,8 @@ use crate::api::{
 use crate::service::Service;
 use crate::service::conn::{BlockedOn, Protocol, ResultAction, ZkStage};
 use crate::service::transport::ClientFault;
-use crate::types::{ConnId, RequestId, Revision};
 use core::mem;
+use zabkeeper_core::types::{ConnId, RequestId, Revision};
 
 impl Service {
     /// Turns the result of an unanswered request into its reply. Returns false if the connection is

@@ -4,10 +4,10 @@ use crate::api::{Effect, Key, Path, Watch, WatchScope, ZkWatchCounts, ZkWatchFil
 use crate::service::budget::MESSAGE_OVERHEAD_BYTES;
 use crate::service::conn::ZkConn;
 use crate::store::WatchIndex;
-use crate::types::ConnId;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::{mem, slice};
+use zabkeeper_core::types::ConnId;
 
 /// Limits the work of one loop iteration, since a connection can leave a million watches behind.
 const MAX_CLEANUPS_PER_ITERATION: usize = 16 << 10;

@@ -5,11 +5,11 @@ use crate::api::{
     AccessError, AccessMode, AccessName, Authentication, CallerId, Credential, Grant, Path,
     Permission, TokenDigest, UserId, VerifiedIdentity,
 };
-use crate::types::{Revision, SessionId};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Bound;
+use zabkeeper_core::types::{Revision, SessionId};
 
 /// The users, the roles, the access mode, and the user of each session.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -5,10 +5,10 @@ use crate::api::{
     AccessDenial, AccessMode, AclDenial, CallerId, CommandError, Path, Permission, Permissions,
     Response, SEPARATOR,
 };
-use crate::types::SessionId;
 use alloc::boxed::Box;
 use alloc::string::String;
 use core::cell::OnceCell;
+use zabkeeper_core::types::SessionId;
 
 pub(crate) struct RoleChecker {
     caller: CallerId,

@@ -10,9 +10,9 @@ use crate::api::{
 };
 use crate::store::tree::Store;
 use crate::store::tree::edit::NODE_SCANS_PER_COST_UNIT;
-use crate::types::{EntryMeta, Revision};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
+use zabkeeper_core::types::{EntryMeta, Revision};
 
 /// The effect of a valid command.
 enum AccessChange {

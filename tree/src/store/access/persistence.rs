@@ -2,14 +2,14 @@
 
 use super::records::{Role, User};
 use crate::api::{AccessMode, AccessName, UserId};
-use crate::replica::LoadError;
 use crate::store::codec::access::{
     decode_mode, decode_role, decode_user, encode_mode, encode_role, encode_user,
 };
 use crate::store::snapshot::format::AccessKey;
 use crate::store::tree::Store;
 use crate::store::tree::node::Node;
-use crate::types::{EntryMeta, Revision};
+use zabkeeper_core::replica::LoadError;
+use zabkeeper_core::types::{EntryMeta, Revision};
 
 impl Store {
     pub(super) fn put_user(&mut self, meta: EntryMeta, id: UserId, user: User) {

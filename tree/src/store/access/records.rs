@@ -3,10 +3,10 @@
 use crate::api::{
     AccessName, Grant, Key, Path, Permission, SEPARATOR, TokenDigest, UserId, UserInfo,
 };
-use crate::types::Revision;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
+use zabkeeper_core::types::Revision;
 
 /// Approximate memory of a name, token or grant without its text, including the indexes of it.
 pub(super) const ENTRY_OVERHEAD_BYTES: usize = 96;

@@ -12,9 +12,9 @@ use crate::api::{
     ZkOp,
 };
 use crate::store::tree::apply_limits::{MAX_KEYS_PER_CLEAR, MAX_KEYS_PER_DELETE};
-use crate::types::{Payload, Revision};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use zabkeeper_core::types::{Payload, Revision};
 
 /// Version of the command format, stored as the first byte of every command. Old formats must
 /// remain readable, since logs outlive releases.

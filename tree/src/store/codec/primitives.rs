@@ -4,10 +4,10 @@
 //! Every value has exactly one valid encoding. The decoder refuses all others.
 
 use crate::api::{MAX_LARGE_VALUE_BYTES, Path, PathError};
-use crate::replica::LoadError;
-use crate::types::{Revision, WallTime};
 use alloc::vec::Vec;
 use core::fmt;
+use zabkeeper_core::replica::LoadError;
+use zabkeeper_core::types::{Revision, WallTime};
 
 /// Maximum size of a value in a native command, in bytes. ZooKeeper's clients can store values of
 /// up to [`MAX_LARGE_VALUE_BYTES`].

@@ -157,8 +157,8 @@ fn read_error(reader: &mut Reader<'_>) -> Result<CommandError, DecodeError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Revision, WallTime};
     use proptest::prelude::*;
+    use zabkeeper_core::types::{Revision, WallTime};
 
     fn stat() -> Stat {
         Stat {

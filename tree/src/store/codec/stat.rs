@@ -2,8 +2,8 @@
 
 use super::primitives::{DecodeError, Reader, put_varint};
 use crate::api::{AclRef, Owner, Stat};
-use crate::types::SessionId;
 use alloc::vec::Vec;
+use zabkeeper_core::types::SessionId;
 
 /// Flags of an encoded stat. Most flags show that optional numbers follow. These numbers are in the
 /// order of the flags. An encoded node uses two more bits of the same byte: see `tree/metadata.rs`.

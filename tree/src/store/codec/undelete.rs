@@ -4,8 +4,8 @@ use super::acl::{EncodedAcl, put_acl};
 use super::primitives::{DecodeError, PathDecoder, Reader, put_bytes, put_varint, read_text};
 use super::zookeeper::{put_data, read_data};
 use crate::api::{MAX_KEYS_PER_UNDELETE, Path, UndeleteAction, UndeleteKey, UndeleteLifetime};
-use crate::types::{Payload, Revision};
 use alloc::vec::Vec;
+use zabkeeper_core::types::{Payload, Revision};
 
 const ACTION_CREATE: u8 = 1;
 const ACTION_OVERWRITE: u8 = 2;

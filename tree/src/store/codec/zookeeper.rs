@@ -9,8 +9,8 @@ use super::primitives::{
 };
 use crate::api::{Path, Secret, ZkCommand, ZkError, ZkLifetime, ZkOp};
 use crate::store::session::record::{read_secret, read_session_id, read_timeout};
-use crate::types::{ClusterId, Payload, Revision, SessionId};
 use alloc::vec::Vec;
+use zabkeeper_core::types::{ClusterId, Payload, Revision, SessionId};
 
 pub(super) const COMMAND_OPEN: u8 = 1;
 const COMMAND_RESUME: u8 = 2;

@@ -4,9 +4,9 @@
 //! Every replica measures this time with its monotonic clock, since it may become the leader. None
 //! of this data is part of the replicated state.
 
-use crate::types::{Instant, Micros, Revision, SessionId};
 use alloc::collections::BTreeMap;
 use core::ops::Bound;
+use zabkeeper_core::types::{Instant, Micros, Revision, SessionId};
 
 /// The earlier timeouts of open sessions, recorded when commands are applied.
 #[derive(Clone, Debug, Default)]

@@ -3,8 +3,8 @@
 use super::earlier_timeouts::EarlierLeases;
 use super::timers::ExpiryTimers;
 use crate::api::{Attachment, CallerId, Key, SessionInfo};
-use crate::types::{Instant, Revision, SessionId};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use zabkeeper_core::types::{Instant, Revision, SessionId};
 
 /// Timing data of a replica: the last keepalive that it received for each session, and the keys
 /// that can expire.

@@ -11,19 +11,19 @@ use crate::api::{
     Attachment, CallerId, Check, Command, ExpectedState, Key, Path, Query, SessionCommand, Stat,
     Step, Txn, ZOOKEEPER_FEATURE_LEVEL,
 };
-use crate::replica::Request;
-use crate::replica::application::Application;
 use crate::store::codec::command::{peek_session_seq, split_caller};
 use crate::store::codec::primitives::{Reader, put_varint};
 use crate::store::session::record::SessionKind;
 use crate::store::tree::Store;
-use crate::types::{Instant, Micros, Now, Payload, Revision, SessionId};
-use crate::zab::KeepaliveGrace;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::mem;
 use core::ops::Bound;
+use zabkeeper_core::replica::Request;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{Instant, Micros, Now, Payload, Revision, SessionId};
+use zabkeeper_core::zab::KeepaliveGrace;
 
 /// Interval at which the leader checks sessions and keys.
 const SWEEP_INTERVAL: Micros = Micros::millis(100);

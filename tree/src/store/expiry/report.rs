@@ -34,7 +34,7 @@ impl ExpiryState {
 mod tests {
     use super::*;
     use crate::api::{Command, Response, Secret, SessionCommand};
-    use crate::types::{EntryMeta, Revision, WallTime};
+    use zabkeeper_core::types::{EntryMeta, Revision, WallTime};
 
     fn apply(store: &mut Store, revision: u64, command: SessionCommand) -> SessionInfo {
         let meta = EntryMeta { revision: Revision::new(revision), time: WallTime::default() };

@@ -10,11 +10,11 @@ use crate::store::tree::apply_limits::UNUSED_CONTAINER_TTL_MILLIS;
 use crate::store::tree::indexes::DerivedIndexes;
 use crate::store::tree::node::Node;
 use crate::store::tree::view::ElementView;
-use crate::types::{Instant, Micros, Now, Revision, WallTime};
 use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Bound;
+use zabkeeper_core::types::{Instant, Micros, Now, Revision, WallTime};
 
 /// Maximum number of changes that one update of the timers processes. Also the maximum number of
 /// timers that one search for outdated timers examines.

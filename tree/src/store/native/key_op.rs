@@ -7,7 +7,7 @@ use crate::store::tree::access::AuthorizedTree;
 use crate::store::tree::edit::NewNode;
 use crate::store::tree::indexes::wall_clock_expiry;
 use crate::store::zookeeper::system_nodes::is_reserved;
-use crate::types::{EntryMeta, Revision};
+use zabkeeper_core::types::{EntryMeta, Revision};
 
 impl AuthorizedTree<'_, &mut Store> {
     pub(crate) fn apply_key_op(

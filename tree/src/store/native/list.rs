@@ -6,8 +6,8 @@ use crate::store::access::checker::RoleChecker;
 use crate::store::tree::Store;
 use crate::store::tree::access::{AuthorizedTree, ListedKey};
 use crate::store::tree::node::Node;
-use crate::types::SessionId;
 use alloc::vec::Vec;
+use zabkeeper_core::types::SessionId;
 
 /// Approximate size limit of a page in bytes. The first node is included even if it is larger.
 pub const MAX_PAGE_BYTES: usize = 1 << 20;

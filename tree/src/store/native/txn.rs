@@ -13,8 +13,8 @@ use crate::store::tree::apply_limits::{
     self, MAX_CHANGES_PER_TXN, MAX_KEYS_PER_DELETE, MAX_TXN_RESULT_BYTES, STEP_OVERHEAD_BYTES,
 };
 use crate::store::tree::edit::NewNode;
-use crate::types::EntryMeta;
 use alloc::vec::Vec;
+use zabkeeper_core::types::EntryMeta;
 
 /// The remaining budget of a transaction. It bounds the time for which a replica is busy with one
 /// transaction.

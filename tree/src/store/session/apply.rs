@@ -6,7 +6,6 @@ use crate::api::{
     SessionError, SessionInfo, SessionSeq, TxnFailure, TxnResult, ZOOKEEPER_FEATURE_LEVEL,
     session_password,
 };
-use crate::replica::LoadError;
 use crate::store::access::checker::RoleChecker;
 use crate::store::codec::command::CommandRef;
 use crate::store::codec::results;
@@ -20,8 +19,9 @@ use crate::store::tree::apply_limits::{
     stored_result_charged_bytes,
 };
 use crate::store::tree::node::Node;
-use crate::types::{EntryMeta, Micros, Revision, SessionId};
 use alloc::vec::Vec;
+use zabkeeper_core::replica::LoadError;
+use zabkeeper_core::types::{EntryMeta, Micros, Revision, SessionId};
 
 /// Maximum number of sessions in one response.
 const MAX_SESSIONS_PER_PAGE: u32 = 10_000;

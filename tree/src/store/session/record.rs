@@ -6,8 +6,8 @@ use crate::api::{
 };
 use crate::store::codec::access::{put_caller, read_caller};
 use crate::store::codec::primitives::{DecodeError, Reader, put_varint, read_flag};
-use crate::types::{ClusterId, Revision, SessionId};
 use alloc::vec::Vec;
+use zabkeeper_core::types::{ClusterId, Revision, SessionId};
 
 /// The session that sent a command.
 #[derive(Clone, Copy, Debug)]

@@ -4,7 +4,7 @@ use super::record::SessionKind;
 use crate::api::{Attachment, CallerId, Command, SessionCommand, ZkCommand};
 use crate::store::access::checker::RoleChecker;
 use crate::store::tree::Store;
-use crate::types::SessionId;
+use zabkeeper_core::types::SessionId;
 
 /// What a client that knows the secret of a session may do with it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -10,10 +10,10 @@
 use super::format::{element_name, to_item};
 use crate::api::Key;
 use crate::store::tree::node::Node;
-use crate::types::Payload;
-use crate::zab::ItemChange;
 use alloc::vec::Vec;
 use core::ops::Range;
+use zabkeeper_core::types::Payload;
+use zabkeeper_core::zab::ItemChange;
 
 /// Size at which a shared buffer is complete. It is small, because one change that is kept keeps
 /// its whole buffer in memory.

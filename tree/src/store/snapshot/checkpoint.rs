@@ -12,12 +12,12 @@ use crate::api::Key;
 use crate::store::tree::metadata::NodeRevisions;
 use crate::store::tree::node::Node;
 use crate::store::tree::view::ElementView;
-use crate::types::Revision;
-use crate::zab::ItemChange;
 use alloc::collections::{BTreeMap, BinaryHeap};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::{iter, mem};
+use zabkeeper_core::types::Revision;
+use zabkeeper_core::zab::ItemChange;
 
 /// Number of keys in a sorted run.
 const KEYS_PER_SORTED_RUN: usize = 16 << 10;

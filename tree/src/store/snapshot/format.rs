@@ -7,12 +7,12 @@
 use crate::api::{AccessName, Key, UserId, check_key};
 use crate::store::codec::primitives::DecodeError;
 use crate::store::tree::node::Node;
-use crate::types::{Revision, SessionId};
-use crate::zab::SnapshotItem;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use core::ops::RangeInclusive;
+use zabkeeper_core::types::{Revision, SessionId};
+use zabkeeper_core::zab::SnapshotItem;
 
 /// Kind of an element. The number of a kind is stored on disk, and must never be reused for another
 /// kind.

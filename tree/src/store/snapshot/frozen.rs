@@ -8,12 +8,12 @@ use crate::api::Key;
 use crate::store::tree::metadata::NodeRevisions;
 use crate::store::tree::node::Node;
 use crate::store::tree::view::ElementView;
-use crate::types::Revision;
-use crate::zab::SnapshotItem;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::ops::Bound;
+use zabkeeper_core::types::Revision;
+use zabkeeper_core::zab::SnapshotItem;
 
 /// Maximum number of keys that a single read of a frozen state skips. Reads skip the keys that were
 /// created after the state was frozen.

@@ -5,16 +5,16 @@ use super::format::{
     parse_session_key,
 };
 use crate::api::{Key, Owner, Permissions, parent_key};
-use crate::replica::LoadError;
 use crate::store::codec::acl::EncodedAcl;
 use crate::store::session::apply::check_stored_results;
 use crate::store::session::record::SessionState;
 use crate::store::tree::node::Node;
+use zabkeeper_core::replica::LoadError;
 
 use crate::store::tree::Store;
-use crate::types::{Revision, SessionId};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use zabkeeper_core::types::{Revision, SessionId};
 
 /// A node whose children are being counted, to check the recorded number of children.
 struct ChildCounter<'a> {

@@ -4,7 +4,7 @@ use super::format::{from_item, is_internal_key};
 use crate::api::{Owner, Path};
 use crate::store::codec::primitives::DecodeError;
 use crate::store::tree::node::element_bytes;
-use crate::zab::SnapshotItem;
+use zabkeeper_core::zab::SnapshotItem;
 
 /// The memory that an element occupies in a tree.
 #[derive(Clone, Debug)]

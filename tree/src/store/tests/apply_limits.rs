@@ -115,7 +115,7 @@ fn a_container_without_children_expires_after_five_minutes() {
     let meta_after = |fixture: &TreeFixture, millis| {
         let mut meta = super::entry_meta(fixture.applied_revision + 1);
         let created_millis = super::entry_meta(1).time.as_millis();
-        meta.time = crate::types::WallTime::from_millis(created_millis + millis);
+        meta.time = zabkeeper_core::types::WallTime::from_millis(created_millis + millis);
         meta
     };
     let early = meta_after(&fixture, 299_999);

@@ -6,14 +6,14 @@ use super::{
     write_result,
 };
 use crate::api::{Command, CommandError, Page, Query, Response};
-use crate::replica::application::Application;
 use crate::store::{MAX_PAGE_BYTES, MAX_VALUE_BYTES, Store};
-use crate::types::{Digest, Payload};
-use crate::zab::ItemChange;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 use proptest::prelude::*;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{Digest, Payload};
+use zabkeeper_core::zab::ItemChange;
 
 fn list(tree: &Store, query: Query) -> Option<Page> {
     match tree.query(&query) {

@@ -3,11 +3,11 @@
 use super::fixture::{TreeFixture, add, add_sequential, txn};
 use super::path;
 use crate::api::{Command, CreateMode, Query, SessionCommand, SessionSeq, Step, Txn};
-use crate::replica::application::Application;
 use crate::store::MAX_PAGE_BYTES;
-use crate::types::Version;
 use alloc::boxed::Box;
 use alloc::{format, vec};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::Version;
 
 /// A tree with 100 children of `big`, each of which has a child.
 fn populated_tree() -> TreeFixture {

@@ -4,11 +4,11 @@
 use super::fixture::{TreeFixture, add, txn};
 use super::{path, set};
 use crate::api::{Command, CreateMode};
-use crate::replica::application::Application;
 use crate::store::{ExpiryState, Keepalives};
-use crate::types::{Instant, Micros, Now, WallTime};
-use crate::zab::KeepaliveGrace;
 use alloc::format;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{Instant, Micros, Now, WallTime};
+use zabkeeper_core::zab::KeepaliveGrace;
 
 const HOUR_MILLIS: i64 = 3_600_000;
 const GRACE: KeepaliveGrace =

@@ -4,13 +4,13 @@
 use super::fixture::{TreeFixture, add, txn};
 use super::{entry_meta, set};
 use crate::api::{Command, CreateMode, Secret, SessionCommand};
-use crate::replica::application::Application;
 use crate::store::{ExpiryState, Keepalives};
-use crate::types::{Instant, Micros, Now, Payload, Rng, WallTime};
-use crate::zab::KeepaliveGrace;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{Instant, Micros, Now, Payload, Rng, WallTime};
+use zabkeeper_core::zab::KeepaliveGrace;
 
 const GRACE: KeepaliveGrace =
     KeepaliveGrace { silence: Micros::millis(300), blind: Instant::from_micros(0) };

@@ -6,11 +6,11 @@ use crate::api::{
     Attachment, Command, CommandError, CreateMode, ParentPolicy, Response, Secret, SessionCommand,
     SessionError, SessionInfo, SessionSeq, Step, Txn, TxnFailure, TxnResult,
 };
-use crate::replica::application::Application;
 use crate::store::Store;
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use zabkeeper_core::replica::application::Application;
 
 pub(super) const SECRET: Secret = Secret::new([7; 16]);
 

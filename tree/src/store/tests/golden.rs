@@ -16,14 +16,16 @@ use crate::api::{
     DERIVED_PASSWORDS_FEATURE_LEVEL, ExpectedState, ParentPolicy, Secret, SessionCommand,
     SessionSeq, Step, Txn, UNDELETE_FEATURE_LEVEL, ZOOKEEPER_FEATURE_LEVEL, ZkCommand,
 };
-use crate::replica::application::Application;
 use crate::store::Store;
-use crate::types::{ClusterId, Digest, EntryMeta, Payload, Revision, SessionId, Version, WallTime};
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use std::fs;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{
+    ClusterId, Digest, EntryMeta, Payload, Revision, SessionId, Version, WallTime,
+};
 
 fn value(text: &str) -> Payload {
     text.as_bytes().into()

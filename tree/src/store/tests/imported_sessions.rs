@@ -3,14 +3,14 @@
 use crate::api::{
     Acl, Command, Path, Response, Secret, SessionError, ZOOKEEPER_FEATURE_LEVEL, ZkCommand,
 };
-use crate::replica::Request;
-use crate::replica::application::Application;
-use crate::replica::testing::{CHECKPOINT_ENTRIES, Ensemble, NODES};
 use crate::store::{ImportedLifetime, ImportedStat, Store, TreeBuilder};
-use crate::types::{ClusterId, Micros, Revision, SessionId, WallTime};
 use alloc::format;
 use alloc::vec::Vec;
 use core::assert_matches;
+use zabkeeper_core::replica::Request;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::replica::testing::{CHECKPOINT_ENTRIES, Ensemble, NODES};
+use zabkeeper_core::types::{ClusterId, Micros, Revision, SessionId, WallTime};
 
 const SECRET: Secret = Secret::new([7; 16]);
 const LAST_ZXID: i64 = 0x5_0000_0009;

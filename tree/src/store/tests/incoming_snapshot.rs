@@ -1,12 +1,12 @@
 //! Tests of a replica that receives a snapshot of the store.
 
 use crate::api::{Command, Path};
-use crate::replica::application::Application;
-use crate::replica::testing::estimate_snapshot_bytes;
 use crate::store::Store;
-use crate::types::{ConnId, EntryMeta, Revision};
-use crate::zab::SnapshotItem;
 use alloc::vec::Vec;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::replica::testing::estimate_snapshot_bytes;
+use zabkeeper_core::types::{ConnId, EntryMeta, Revision};
+use zabkeeper_core::zab::SnapshotItem;
 
 fn store_with_keys(count: u8) -> Store {
     let mut store = Store::empty();

@@ -3,14 +3,14 @@
 use super::reference_tree::entry_meta;
 use super::{TreePair, arb_commands, checkpoint_changes, set, snapshot_items};
 use crate::api::{Owner, Stat};
-use crate::replica::LoadError;
-use crate::replica::application::Application;
 use crate::store::Store;
 use crate::store::tree::node::Node;
-use crate::types::{Revision, SessionId};
-use crate::zab::SnapshotItem;
 use alloc::vec::Vec;
 use proptest::prelude::*;
+use zabkeeper_core::replica::LoadError;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{Revision, SessionId};
+use zabkeeper_core::zab::SnapshotItem;
 
 /// A revision that is higher than those of all entries in the tests.
 const FUTURE_REVISION: Revision = Revision::new(1_000_000);

@@ -24,12 +24,12 @@ use super::Store;
 use super::access::checker::RoleChecker;
 use super::tree::access::{AuthorizedTree, Principal};
 use crate::api::{CallerId, Command, KeyValue, Page, Path, Response, WriteResult};
-use crate::replica::application::Application;
-use crate::zab::{ItemChange, SnapshotItem};
 use alloc::string::String;
 use alloc::vec::Vec;
 use proptest::prelude::*;
 use reference_tree::{ReferenceTree, entry_meta};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::zab::{ItemChange, SnapshotItem};
 
 /// Reads that ignore ACLs.
 impl Store {
@@ -141,7 +141,7 @@ fn checkpoint_changes(tree: &mut Store) -> Vec<ItemChange> {
 
 /// Reads all elements of a new snapshot in a single call.
 fn snapshot_items(tree: &mut Store) -> Vec<SnapshotItem> {
-    let id = crate::types::ConnId::new(u64::MAX);
+    let id = zabkeeper_core::types::ConnId::new(u64::MAX);
     tree.open_snapshot(id);
     let (items, is_last) = tree.read_snapshot(id, usize::MAX);
     assert!(is_last);

@@ -7,11 +7,11 @@ use crate::api::{
 };
 use crate::store::snapshot::format::to_item;
 use crate::store::tree::node::Node;
-use crate::types::{Digest, EntryMeta, Payload, Revision, WallTime};
-use crate::zab::SnapshotItem;
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use zabkeeper_core::types::{Digest, EntryMeta, Payload, Revision, WallTime};
+use zabkeeper_core::zab::SnapshotItem;
 
 #[derive(Clone, Default)]
 pub(super) struct ReferenceTree(BTreeMap<String, (Payload, Stat)>);

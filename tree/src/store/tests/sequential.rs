@@ -3,10 +3,10 @@
 use super::fixture::{TreeFixture, add, add_sequential, txn};
 use super::{path, set};
 use crate::api::{Command, CommandError, CreateMode, Response, Step, StepResult, TxnResult};
-use crate::replica::application::Application;
-use crate::types::Version;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::Version;
 
 fn created_path(fixture: &mut TreeFixture, steps: Vec<Step>) -> Result<String, CommandError> {
     match fixture.apply(&txn(steps)) {

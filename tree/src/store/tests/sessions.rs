@@ -7,16 +7,18 @@ use crate::api::{
     Attachment, CallerId, Command, CommandError, CreateMode, Owner, Query, Response, Secret,
     SessionCommand, SessionError, SessionInfo, SessionSeq, Step,
 };
-use crate::replica::Request;
-use crate::replica::application::Application;
 use crate::store::{ExpiryState, Keepalives, MAX_KEYS_PER_DELETE, MAX_STORED_RESULT_BYTES, Store};
-use crate::types::{EntryMeta, Instant, Micros, Now, ReadLevel, Revision, SessionId, WallTime};
-use crate::zab::KeepaliveGrace;
 use alloc::boxed::Box;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::assert_matches;
 use proptest::prelude::*;
+use zabkeeper_core::replica::Request;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{
+    EntryMeta, Instant, Micros, Now, ReadLevel, Revision, SessionId, WallTime,
+};
+use zabkeeper_core::zab::KeepaliveGrace;
 
 #[test]
 fn a_repeated_command_is_executed_once() {

@@ -3,14 +3,14 @@
 use super::reference_tree::{ReferenceTree, entry_meta};
 use super::{TreePair, arb_command, path, set, snapshot_items};
 use crate::api::Command;
-use crate::replica::application::Application;
 use crate::store::Store;
-use crate::types::ConnId;
-use crate::zab::SnapshotItem;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 use proptest::prelude::*;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::ConnId;
+use zabkeeper_core::zab::SnapshotItem;
 
 #[derive(Clone, Debug)]
 enum SnapshotStep {

@@ -7,11 +7,11 @@ use crate::api::{
     Check, Command, CommandError, CreateMode, ExpectedState, ParentPolicy, Response, Step,
     StepResult, Txn, TxnFailure,
 };
-use crate::replica::application::Application;
 use crate::store::Store;
-use crate::types::{ConnId, Payload, Revision};
 use alloc::vec::Vec;
 use proptest::prelude::*;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{ConnId, Payload, Revision};
 
 fn arb_value() -> impl Strategy<Value = Payload> {
     prop::collection::vec(0..3u8, 0..2).prop_map(Payload::from)

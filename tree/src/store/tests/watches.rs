@@ -6,15 +6,15 @@ use crate::api::{
     Command, Effect, ParentPolicy, Query, Response, Step, Txn, Watch, WatchReport, WatchScope,
     WatchStatus, common_ancestor, total_effect_bytes,
 };
-use crate::replica::application::Application;
 use crate::store::watch::history::Visibility;
 use crate::store::{
     HISTORY_BYTES, MAX_EVENT_BYTES_PER_ENTRY, Store, WatchFanout, WatchIndex, exceeds_event_limits,
 };
-use crate::types::{ConnId, Revision};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{ConnId, Revision};
 
 /// Sets a key at the revision `number`.
 fn write(tree: &mut Store, number: u64, key: &str, value: &str) {

@@ -5,9 +5,9 @@
 //! `world:anyone` lacks, so most checks need only the stat of the node.
 
 use crate::api::{Acl, Permissions};
-use crate::types::{Digest, Digester};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use zabkeeper_core::types::{Digest, Digester};
 
 /// Id of [`Acl::OPEN`].
 pub(crate) const OPEN_ACL_ID: u32 = 0;

@@ -121,8 +121,8 @@ mod tests {
     use super::*;
     use crate::api::{CommandError, KeyValue, Path, TxnFailure};
     use crate::store::codec::results;
-    use crate::types::{Revision, SessionId, WallTime};
     use proptest::prelude::*;
+    use zabkeeper_core::types::{Revision, SessionId, WallTime};
 
     fn stat() -> impl Strategy<Value = Stat> {
         let owner = prop_oneof![

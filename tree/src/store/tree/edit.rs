@@ -16,9 +16,9 @@ use crate::api::{
 };
 use crate::store::codec::acl::EncodedAcl;
 use crate::store::snapshot::format::acl_key;
-use crate::types::EntryMeta;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use zabkeeper_core::types::EntryMeta;
 
 /// Number of nodes that can be examined in the time it takes to change one node.
 pub(crate) const NODE_SCANS_PER_COST_UNIT: usize = 8;

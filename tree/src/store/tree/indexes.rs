@@ -7,9 +7,9 @@ use super::apply_limits::UNUSED_CONTAINER_TTL_MILLIS;
 use super::long_names::LongNames;
 use crate::api::{Key, Owner, Stat};
 use crate::store::access::access_table::AccessTable;
-use crate::types::{Revision, SessionId, WallTime};
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::Bound;
+use zabkeeper_core::types::{Revision, SessionId, WallTime};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct DerivedIndexes {

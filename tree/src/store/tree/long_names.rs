@@ -1,8 +1,8 @@
 //! Bounds the size of a node's list of children, without reading the list.
 
 use crate::api::{Key, SEPARATOR};
-use crate::types::{Digest, Digester};
 use alloc::collections::BTreeMap;
+use zabkeeper_core::types::{Digest, Digester};
 
 /// Size of a typical name in a reply, including its length.
 pub(crate) const ESTIMATED_NAME_BYTES: usize = 64;

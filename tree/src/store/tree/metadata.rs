@@ -1,7 +1,7 @@
 //! The metadata of a node: how commands change its stat, and the fields that clients do not see.
 
 use crate::api::{Owner, Stat};
-use crate::types::{Digest, Digester, EntryMeta, Revision};
+use zabkeeper_core::types::{Digest, Digester, EntryMeta, Revision};
 
 /// Flags of a [`PrivateStat`], from feature level 4 on. They share a byte with those of the stat.
 /// With the first flag, the revision follows the numbers of the stat.

@@ -28,13 +28,13 @@ use super::watch::acl_changes::{AclChangeKind, AclChanges};
 use super::watch::history::History;
 use super::zookeeper::recent_lists::RecentLists;
 use crate::api::{AclDenial, Effect, Key, Path, Stat};
-use crate::types::{ConnId, Digest, Payload, Revision, SessionId, Version};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use indexes::DerivedIndexes;
 use node::{Node, element_bytes};
 use node_map::NodeMap;
+use zabkeeper_core::types::{ConnId, Digest, Payload, Revision, SessionId, Version};
 
 /// The metadata tree. The root always exists.
 #[derive(Clone, Debug)]

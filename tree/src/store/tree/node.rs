@@ -6,11 +6,11 @@ use super::metadata::{FLAG_ACL_CHANGED, FLAG_ZOOKEEPER_CONTAINER, NodeRevisions,
 use crate::api::{Key, MAX_LARGE_VALUE_BYTES, Owner, Permissions, Stat};
 use crate::store::codec::primitives::{DecodeError, Reader, put_varint};
 use crate::store::codec::stat::{put_stat, read_stat_fields};
-use crate::types::{Digest, Digester, Payload, Revision, WallTime};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hint::black_box;
+use zabkeeper_core::types::{Digest, Digester, Payload, Revision, WallTime};
 
 /// Version of the node format, stored as the first byte of every encoded node.
 const FORMAT_VERSION: u8 = 1;
@@ -423,9 +423,9 @@ fn stat_digest(key: &[u8], stat: &Stat) -> Digest {
 mod tests {
     use super::*;
     use crate::api::AclRef;
-    use crate::types::{EntryMeta, SessionId};
     use alloc::vec;
     use proptest::prelude::*;
+    use zabkeeper_core::types::{EntryMeta, SessionId};
 
     fn entry_meta(revision: u64, millis: u64) -> EntryMeta {
         EntryMeta { revision: Revision::new(revision), time: WallTime::from_millis(millis) }

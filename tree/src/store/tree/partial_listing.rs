@@ -9,8 +9,8 @@ use crate::api::{
     AccessMode, CommandError, Key, Path, Permission, Permissions, end_of_subtree, is_below,
     parent_key,
 };
-use crate::types::SessionId;
 use core::ops::Bound;
+use zabkeeper_core::types::SessionId;
 
 impl AuthorizedTree<'_, &Store> {
     /// The keys below `parent` and after `after`, in order, except those below an unreadable node.

@@ -5,8 +5,8 @@ use super::node_map::BATCH_LEN;
 use crate::api::Key;
 use crate::store::codec::command::{self, CommandRef};
 use crate::store::codec::zookeeper::{ZkCommandRef, ZkOpRef};
-use crate::types::Payload;
 use alloc::vec::Vec;
+use zabkeeper_core::types::Payload;
 
 /// A smaller tree fits into the processor's caches.
 const MIN_ELEMENTS: usize = 1 << 15;

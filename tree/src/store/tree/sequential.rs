@@ -4,10 +4,10 @@
 
 use super::Store;
 use crate::api::{CommandError, Path, Stat};
-use crate::types::{EntryMeta, Version};
 use alloc::format;
 use alloc::string::String;
 use core::ops::{Bound, RangeInclusive};
+use zabkeeper_core::types::{EntryMeta, Version};
 
 /// First feature level at which a generated number is higher than the numbers in existing names
 /// with the same prefix. At lower levels, a number that is generated after a backup was restored

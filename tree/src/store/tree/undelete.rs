@@ -9,8 +9,8 @@ use crate::api::{
 use crate::store::codec::acl::EncodedAcl;
 use crate::store::codec::undelete::{OldNodeRef, UndeleteActionRef, UndeleteKeyRef, UndeleteRef};
 use crate::store::zookeeper::system_nodes::is_reserved;
-use crate::types::{EntryMeta, Revision};
 use alloc::vec::Vec;
+use zabkeeper_core::types::{EntryMeta, Revision};
 
 impl Store {
     /// Returns the keys that were skipped.

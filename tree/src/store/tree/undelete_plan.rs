@@ -10,10 +10,10 @@ use crate::api::{
 use crate::store::codec::acl::EncodedAcl;
 use crate::store::codec::primitives::DecodeError;
 use crate::store::snapshot::format::{from_item, is_internal_key, parse_acl_key};
-use crate::types::Revision;
-use crate::zab::SnapshotItem;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use zabkeeper_core::types::Revision;
+use zabkeeper_core::zab::SnapshotItem;
 
 /// The differences between an old subtree, with its ancestors, and the current state.
 #[derive(Debug)]

@@ -13,11 +13,11 @@ use crate::store::snapshot::checkpoint::CheckpointCursor;
 use crate::store::snapshot::format::is_internal_key;
 use crate::store::snapshot::frozen::FrozenSnapshot;
 use crate::store::watch::acl_changes::AclChangeKind;
-use crate::types::{ConnId, EntryMeta, Revision};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
+use zabkeeper_core::types::{ConnId, EntryMeta, Revision};
 
 /// Number of ancestors that can be looked up in the time it takes to change one node.
 const ANCESTORS_PER_COST_UNIT: usize = 4;

@@ -5,8 +5,8 @@
 //! gap, after which its client reads the current state.
 
 use crate::api::{Key, Path, Watch, common_ancestor_key};
-use crate::types::Revision;
 use alloc::collections::VecDeque;
+use zabkeeper_core::types::Revision;
 
 /// A further change is a gap for all watches that begin before the oldest one.
 const MAX_ACL_CHANGES: usize = 256;

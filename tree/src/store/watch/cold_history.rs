@@ -6,10 +6,10 @@
 
 use super::history_block::HistoryBlock;
 use crate::api::{Path, SEPARATOR, Watch};
-use crate::types::{Revision, WallTime};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
+use zabkeeper_core::types::{Revision, WallTime};
 
 /// Maximum memory of the changes in bytes.
 const MAX_COLD_HISTORY_BYTES: usize = 256 << 10;

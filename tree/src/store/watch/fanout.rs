@@ -10,10 +10,10 @@ use crate::api::{
     Effect, Path, Permissions, RevisionChanges, SEPARATOR, Watch, WatchScope, common_ancestor,
     total_effect_bytes,
 };
-use crate::types::Revision;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use zabkeeper_core::types::Revision;
 
 /// Maximum size of the changes that one topic keeps, in bytes. Above this size, the topic drops its
 /// oldest changes, and ends the watches that have not reported these changes.

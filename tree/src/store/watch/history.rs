@@ -14,13 +14,13 @@ use crate::api::{
     Effect, Key, Path, RevisionChanges, Watch, WatchReport, WatchStatus, common_ancestor,
     total_effect_bytes,
 };
-use crate::replica::LoadError;
-use crate::types::{Revision, WallTime};
-use crate::zab::ItemChange;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
+use zabkeeper_core::replica::LoadError;
+use zabkeeper_core::types::{Revision, WallTime};
+use zabkeeper_core::zab::ItemChange;
 
 /// Minimum size of the history that a replica keeps, in bytes. Values are included.
 pub const HISTORY_BYTES: usize = 4 << 20;

@@ -5,8 +5,8 @@ use crate::api::{Effect, Key, Permissions, SEPARATOR, check_key};
 use crate::store::codec::primitives::{
     DecodeError, Reader, put_bytes, put_varint, read_large_value,
 };
-use crate::types::{Payload, Revision};
 use alloc::vec::Vec;
+use zabkeeper_core::types::{Payload, Revision};
 
 /// Maximum size of a block of the history, in bytes. Only a block with a single log entry can be
 /// larger.

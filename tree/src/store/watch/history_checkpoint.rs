@@ -3,9 +3,9 @@
 
 use super::history_block::HistoryBlock;
 use crate::store::snapshot::format::ElementKind;
-use crate::zab::ItemChange;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
+use zabkeeper_core::zab::ItemChange;
 
 /// A history that is being written to a checkpoint.
 #[derive(Clone, Debug)]
@@ -53,8 +53,8 @@ impl HistoryWriter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Revision;
     use alloc::vec::Vec;
+    use zabkeeper_core::types::Revision;
 
     #[test]
     fn surplus_blocks_of_previous_checkpoint_are_deleted() {

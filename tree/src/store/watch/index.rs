@@ -114,7 +114,7 @@ impl<T: Copy + Ord> WatchIndex<T> {
     /// The last watched key that sorts at or before `key`.
     fn last_at_or_before(&self, key: &str) -> Option<(&Key, &BTreeMap<WatchScope, BTreeSet<T>>)> {
         #[cfg(feature = "mutants")]
-        crate::mutants::record_watch_search();
+        zabkeeper_core::mutants::record_watch_search();
         let range = (Bound::Unbounded, Bound::Included(key.as_bytes()));
         self.by_key.range::<[u8], _>(range).next_back()
     }

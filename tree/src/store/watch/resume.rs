@@ -11,9 +11,9 @@ use crate::api::{CommandError, Key, Watch, WatchReport, WatchScope, WatchStatus,
 use crate::store::access::checker::RoleChecker;
 use crate::store::tree::Store;
 use crate::store::tree::access::{AuthorizedTree, Principal};
-use crate::types::Revision;
 use alloc::vec::Vec;
 use core::ops::Bound;
+use zabkeeper_core::types::Revision;
 
 /// Maximum number of ACLs that are looked up for one response. A watch that needs more has a gap.
 const MAX_ACL_LOOKUPS_PER_RESPONSE: usize = 32 * MAX_CHANGES_SCANNED_PER_RESPONSE;

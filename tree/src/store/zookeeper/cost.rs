@@ -3,7 +3,7 @@
 use crate::api::{CallerId, Key, Path, SEPARATOR, ZkOp, ZkQuery, ZkRead, ZkResponse};
 use crate::store::codec::zookeeper::{ZkOpRef, ZkWriteRef};
 use crate::store::tree::Store;
-use crate::types::SessionId;
+use zabkeeper_core::types::SessionId;
 
 /// Size of a result in a multiRead without its data or names: a header, a length and a Stat.
 pub(super) const RESULT_OVERHEAD_BYTES: usize = 9 + 4 + 68;

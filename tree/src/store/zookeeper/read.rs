@@ -12,9 +12,9 @@ use crate::store::tree::Store;
 use crate::store::tree::access::{AuthorizedTree, Principal};
 use crate::store::tree::long_names::ESTIMATED_NAME_BYTES;
 use crate::store::tree::node::Node;
-use crate::types::{Payload, Revision, SessionId};
 use alloc::format;
 use alloc::vec::Vec;
+use zabkeeper_core::types::{Payload, Revision, SessionId};
 
 /// Minimum size of a name in a reply: its length, and one character.
 const MIN_NAME_BYTES: u64 = 5;

@@ -11,10 +11,10 @@ use crate::store::codec::zookeeper::{CreateRef, ZkOpRef, ZkWriteRef};
 use crate::store::tree::Store;
 use crate::store::tree::access::AuthorizedTree;
 use crate::store::tree::edit::NewNode;
-use crate::types::{EntryMeta, SessionId};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use zabkeeper_core::types::{EntryMeta, SessionId};
 
 impl AuthorizedTree<'_, &mut Store> {
     /// Executes all operations of a write, or none.

@@ -5,9 +5,9 @@ use crate::output::{escape_controls, excerpt};
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 use std::fmt;
-use zabkeeper_core::api::Path;
 use zabkeeper_core::types::SessionId;
 use zabkeeper_runtime_mio::formats::session_id::parse_session_id;
+use zabkeeper_tree::api::Path;
 
 pub(super) const DEFAULT_RATE: f64 = 0.02;
 pub(super) const MAX_DURATION_MILLIS: u64 = 120_000;

@@ -7,8 +7,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
-use zabkeeper_core::api::MAX_PATH_BYTES;
 use zabkeeper_core::types::SessionId;
+use zabkeeper_tree::api::MAX_PATH_BYTES;
 
 pub(super) const MAX_PENDING_RULES: usize = 1000;
 pub(super) const MAX_FIRED_FAULTS: usize = 10_000;

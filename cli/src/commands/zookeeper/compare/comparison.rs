@@ -4,7 +4,7 @@ use super::finding::{FieldValue, Finding};
 use crate::commands::zookeeper::remote::{NodeRead, RemoteNode, Visit, child_creations};
 use clap::ValueEnum;
 use std::collections::HashMap;
-use zabkeeper_core::api::ZkStat;
+use zabkeeper_tree::api::ZkStat;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Ignored {

@@ -4,7 +4,7 @@ use crate::commands::zookeeper::remote::Unreadable;
 use crate::output::{permission_letters, printable};
 use serde_json::{Value, json};
 use std::collections::HashMap;
-use zabkeeper_core::api::Permissions;
+use zabkeeper_tree::api::Permissions;
 use zabkeeper_zookeeper::client::AclItem;
 
 pub(super) const SIDE_NAMES: [&str; 2] = ["a", "b"];

@@ -2,7 +2,7 @@
 
 use crate::output::{excerpt, pluralize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use zabkeeper_core::api::{Acl, AclEntry, AclScheme, Permissions, ZkId};
+use zabkeeper_tree::api::{Acl, AclEntry, AclScheme, Permissions, ZkId};
 use zabkeeper_zookeeper::data_tree::RawAcl;
 
 /// Length of a SHA-1 hash in Base64. ZooKeeper's `digestAlg` can select longer hashes.
@@ -140,7 +140,7 @@ fn convert_list(raw: &RawAcl) -> (Acl, BTreeSet<Caveat>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::api::ZkIds;
+    use zabkeeper_tree::api::ZkIds;
     use zabkeeper_zookeeper::data_tree::RawAclEntry;
 
     fn raw_acl(scheme: &str, id: &str) -> RawAcl {

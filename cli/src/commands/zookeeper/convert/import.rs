@@ -8,11 +8,11 @@ use super::summary::{KeptCounts, Summary};
 use crate::exit::Failure;
 use crate::output::{excerpt, pluralize};
 use std::time::{SystemTime, UNIX_EPOCH};
-use zabkeeper_core::api::Secret;
-use zabkeeper_core::store::{
+use zabkeeper_core::types::WallTime;
+use zabkeeper_tree::api::Secret;
+use zabkeeper_tree::store::{
     ImportError, ImportedLifetime, ImportedStat, ImportedTree, TreeBuilder,
 };
-use zabkeeper_core::types::WallTime;
 use zabkeeper_zookeeper::data_tree::{Owner, PersistedStat, RawAclEntry, session_password};
 use zabkeeper_zookeeper::files::SystemNode;
 

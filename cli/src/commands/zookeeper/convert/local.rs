@@ -16,13 +16,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::ImportedTree;
 use zabkeeper_runtime_mio::backup::stage_imported_tree;
 use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions};
 use zabkeeper_runtime_mio::server::StartError;
 use zabkeeper_runtime_mio::server::takeover::{
     DataSize, Position, StoredData, ZooKeeperFiles, has_promised_empty_ensemble,
 };
+use zabkeeper_tree::store::ImportedTree;
 use zabkeeper_zookeeper::data_tree::{DataNode, DataTree, PersistedStat, RawAclEntry};
 use zabkeeper_zookeeper::files::{self, FileError, Problem, has_log_prefix, is_log};
 

@@ -8,7 +8,7 @@ use crate::exit::{Failure, OTHER_FAILURE};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use zabkeeper_core::api::MAX_LARGE_VALUE_BYTES;
+use zabkeeper_tree::api::MAX_LARGE_VALUE_BYTES;
 use zabkeeper_zookeeper::data_tree::DataTree;
 use zabkeeper_zookeeper::files::{self, FileError, FileOpener, Problem};
 

@@ -2,7 +2,7 @@
 
 use super::connection::Reply;
 use std::fmt;
-use zabkeeper_core::api::{Permissions, ZkError, ZkStat};
+use zabkeeper_tree::api::{Permissions, ZkError, ZkStat};
 use zabkeeper_zookeeper::client::{AclItem, Request, Response};
 
 /// The subtree that each server maintains for itself.

@@ -3,9 +3,9 @@
 use crate::commands::zookeeper::convert::progress::Progress;
 use std::collections::{HashMap, HashSet};
 use std::io::{self, Write};
-use zabkeeper_core::api::{AclEntry, Path, Secret};
-use zabkeeper_core::store::{ExportedNode, ImportedLifetime, ImportedStat, Store};
 use zabkeeper_core::types::ClusterId;
+use zabkeeper_tree::api::{AclEntry, Path, Secret};
+use zabkeeper_tree::store::{ExportedNode, ImportedLifetime, ImportedStat, Store};
 use zabkeeper_zookeeper::data_tree::{
     Owner, PersistedStat, RawAcl, RawAclEntry, Session, session_password,
 };

@@ -10,13 +10,13 @@ use crate::support::{TestNode, key};
 use serde_json::json;
 use std::fs::{self, File};
 use std::path::Path;
-use zabkeeper_core::api::Command;
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Digest, Epoch, Payload, Revision, Txid, WallTime};
 use zabkeeper_core::zab::{Entry, EntryBody, Position};
 use zabkeeper_runtime_mio::backup::write_tree;
 use zabkeeper_runtime_mio::recorder::{LogEncoder, Mark, base_path, log_path};
+use zabkeeper_tree::api::Command;
+use zabkeeper_tree::store::Store;
 
 #[test]
 fn wrong_arguments_get_their_exit_code_and_a_remedy() {

@@ -9,7 +9,7 @@ use crate::incidents::fixtures::{RESTRICTED_USER, secured_ensemble, zookeeper_cl
 use crate::security::expect_success;
 use crate::zookeeper_client::create_request;
 use serde_json::{Value, json};
-use zabkeeper_core::api::Permissions;
+use zabkeeper_tree::api::Permissions;
 use zabkeeper_zookeeper::client::{AclItem, CreateFlags, Request, Response};
 
 fn summaries(changes: &[Value]) -> Vec<String> {

@@ -9,7 +9,7 @@ use crate::zookeeper::takeover::machine::{machines, run_all};
 use serde_json::json;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use zabkeeper_core::api::Command;
+use zabkeeper_tree::api::Command;
 
 #[test]
 fn token_in_the_data_directory_is_private_and_valid_only_locally_until_a_restart() {

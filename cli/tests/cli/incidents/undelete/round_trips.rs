@@ -19,7 +19,7 @@ use std::iter;
 use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
-use zabkeeper_core::api::{ZkError, ZkEventKind};
+use zabkeeper_tree::api::{ZkError, ZkEventKind};
 use zabkeeper_zookeeper::client::{Request, Response};
 
 const ZOOKEEPER_JARS: &str = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-nop.jar";

@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zabkeeper_client::kv;
-use zabkeeper_core::store::MAX_VALUE_BYTES;
+use zabkeeper_tree::store::MAX_VALUE_BYTES;
 use zabkeeper_zookeeper::client::CreateFlags;
 use zabkeeper_zookeeper::data_tree::{DataNode, DataTree, Owner, session_password};
 use zabkeeper_zookeeper::files;

@@ -13,11 +13,11 @@ use std::net::TcpStream;
 use std::thread;
 use zabkeeper_client::Operations;
 use zabkeeper_client::parts::Connector;
-use zabkeeper_core::api::{LoadRequest, Op, OperatorRequest, Refusal, RequestResult};
 use zabkeeper_core::types::ChangeId;
 use zabkeeper_core::zab::AdminRequest;
 use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
 use zabkeeper_proto::frame::{self, Kind};
+use zabkeeper_tree::api::{LoadRequest, Op, OperatorRequest, Refusal, RequestResult};
 use zabkeeper_zookeeper::client::{CreateFlags, Request};
 
 fn hold_lock(machine: &Machine) -> ZkClient {

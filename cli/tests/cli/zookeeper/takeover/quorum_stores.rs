@@ -4,10 +4,10 @@ use super::machine::Machine;
 use crate::support::{Port, own_host};
 use crate::zookeeper::tls::pki::{Dialer, KeyStore, SelfSigned};
 use std::io::{Read, Write};
-use zabkeeper_core::api::{Op, OperatorRequest};
 use zabkeeper_core::types::NodeId;
 use zabkeeper_proto::authenticated::encode_key_exchange;
 use zabkeeper_proto::client::{ClientRequest, encode_request};
+use zabkeeper_tree::api::{Op, OperatorRequest};
 
 pub(super) const KEY_STORE: &str = "quorum-key.pem";
 pub(super) const TRUST_STORE: &str = "quorum-trust.pem";

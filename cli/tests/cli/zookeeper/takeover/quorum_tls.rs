@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use std::assert_matches;
 use std::net::TcpStream;
 use std::{fs, thread};
-use zabkeeper_core::api::Permissions;
+use zabkeeper_tree::api::Permissions;
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response};
 
 fn secured<const COUNT: usize>(ca: &SelfSigned) -> [Machine; COUNT] {

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use zabkeeper_client::{Client, Operations, kv};
-use zabkeeper_core::api::{
+use zabkeeper_tree::api::{
     Command, Op, Response, Secret, SessionCommand, SessionError, session_password,
 };
 use zabkeeper_zookeeper::client::CreateFlags;

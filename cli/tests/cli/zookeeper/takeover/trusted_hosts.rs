@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::{array, fs, io};
 use zabkeeper_client::parts::tls::{DialConfig, provider};
 use zabkeeper_client::parts::{BlockingConn, Connector, is_misconfiguration};
-use zabkeeper_core::api::{Op, OperatorRequest, Refusal, RequestResult};
 use zabkeeper_core::types::{ChangeId, Incarnation};
 use zabkeeper_core::zab::{AdminRequest, Probe};
 use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
 use zabkeeper_proto::frame::Kind;
 use zabkeeper_proto::probe;
+use zabkeeper_tree::api::{Op, OperatorRequest, Refusal, RequestResult};
 
 fn host(id: usize) -> String {
     format!("127.0.88.{id}")

@@ -10,7 +10,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use rustls::version::{TLS12, TLS13};
 use serde_json::json;
 use std::assert_matches;
-use zabkeeper_core::api::{Permissions, ZkError};
+use zabkeeper_tree::api::{Permissions, ZkError};
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response};
 
 /// Also opens the plain port. The listener's key and certificate are in one file.

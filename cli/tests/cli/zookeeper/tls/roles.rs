@@ -9,8 +9,8 @@ use crate::zookeeper_client::{ZkClient, create_request, set_request};
 use rustls::version::TLS12;
 use serde_json::{Value, json};
 use std::assert_matches;
-use zabkeeper_core::api::{Permissions, ZkError};
 use zabkeeper_runtime_mio::certs::{Authority, Validity};
+use zabkeeper_tree::api::{Permissions, ZkError};
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response};
 
 const NO_AUTH: Response = Response::Error(ZkError::NoAuth as i32);

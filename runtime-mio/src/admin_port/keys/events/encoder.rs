@@ -10,9 +10,9 @@ use crate::formats::watch::{ChangeRecord, lost_json, upto_json, whole_json};
 use serde_json::{Value, json};
 use std::fmt::Write;
 use std::mem;
-use zabkeeper_core::api::{Path, RevisionChanges};
-use zabkeeper_core::client::{Position, WatchEvent};
 use zabkeeper_core::types::{ClusterId, Revision};
+use zabkeeper_tree::api::{Path, RevisionChanges};
+use zabkeeper_tree::client::{Position, WatchEvent};
 
 pub(super) const KEEPALIVE_COMMENT: &str = ": keep-alive\n\n";
 /// Browsers would wait 3 s or more before they reconnect.
@@ -133,7 +133,7 @@ fn append_event(out: &mut String, id: EventId, data: &Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::api::{Effect, KeyValue, Stat};
+    use zabkeeper_tree::api::{Effect, KeyValue, Stat};
 
     fn changes(revision: u64, keys: &[&str]) -> WatchEvent {
         let effect = |key: &&str| Effect::new(&Path::parse(key).unwrap(), (None, Some(0)), None);

@@ -2,8 +2,8 @@
 
 use std::fmt;
 use std::str::FromStr;
-use zabkeeper_core::client::Position;
 use zabkeeper_core::types::{ClusterId, Revision};
+use zabkeeper_tree::client::Position;
 
 /// A position, which may lie inside a transaction. The text form is `POSITION` or `POSITION.COUNT`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

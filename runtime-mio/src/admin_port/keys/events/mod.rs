@@ -16,10 +16,10 @@ use std::time::Duration;
 use stream::{EventStream, Subscriber};
 use tokio::time::timeout;
 use watch::NodeWatch;
-use zabkeeper_core::api::{Op, Path, Query, Refusal, Response, Watch, WatchScope};
-use zabkeeper_core::client::Position;
 use zabkeeper_core::types::{ClusterId, ReadLevel};
 use zabkeeper_core::zab::Status;
+use zabkeeper_tree::api::{Op, Path, Query, Refusal, Response, Watch, WatchScope};
+use zabkeeper_tree::client::Position;
 
 /// Time limit for the node's first reply, which may have to wait for memory.
 const FIRST_REPLY_TIMEOUT: Duration = Duration::from_secs(20);

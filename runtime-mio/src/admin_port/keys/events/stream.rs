@@ -14,8 +14,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
-use zabkeeper_core::api::{KeyValue, Refusal, VerifiedIdentity, total_effect_bytes};
-use zabkeeper_core::client::WatchEvent;
+use zabkeeper_tree::api::{KeyValue, Refusal, VerifiedIdentity, total_effect_bytes};
+use zabkeeper_tree::client::WatchEvent;
 
 /// A node with a leader sends a heartbeat every 2 s. So this time passes only after a missed one,
 /// and a stream survives an ordinary election.

@@ -8,9 +8,9 @@ use crate::admin_port::keys::errors;
 use crate::admin_port::keys::service::ServiceConnection;
 use crate::admin_port::response::HttpError;
 use std::time::Duration;
-use zabkeeper_core::api::{Op, Path, Refusal, RequestResult, Response, Watch};
-use zabkeeper_core::client::{Action, Config, Event, NodeEnsemble, WatchEvent, Watcher};
 use zabkeeper_core::types::{ClusterId, ConnId, Instant};
+use zabkeeper_tree::api::{Op, Path, Refusal, RequestResult, Response, Watch};
+use zabkeeper_tree::client::{Action, Config, Event, NodeEnsemble, WatchEvent, Watcher};
 
 /// The state machine needs no clock, because only its reconnections depend on time.
 const FROZEN_TIME: Instant = Instant::from_micros(0);

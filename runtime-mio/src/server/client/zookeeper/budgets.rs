@@ -5,7 +5,7 @@
 //! So advice must never name a value below the share, nor one that has no effect.
 
 use crate::memory::client_share_bytes;
-use zabkeeper_core::service::Limits;
+use zabkeeper_tree::service::Limits;
 
 const CLIENTS_SETTING: &str = "Limits.ClientsBytes";
 const WATCH_SETTING: &str = "ZooKeeper.WatchBytes";

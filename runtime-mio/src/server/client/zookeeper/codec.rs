@@ -7,7 +7,7 @@ use rand::rngs::SysRng;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use zabkeeper_core::api::Secret;
+use zabkeeper_tree::api::Secret;
 use zabkeeper_zookeeper::{Codec, CodecConfig, Decoded};
 
 /// Creates the codec of a new connection, with the password for the session that it may open.

@@ -8,9 +8,9 @@ use crate::metrics::Counter;
 use crate::server::context::Context;
 use log::Level;
 use std::net::SocketAddr;
-use zabkeeper_core::api::{MAX_PATH_BYTES, Refusal, ZkError, ZkOpFailure, ZkResponse};
-use zabkeeper_core::service::ClientFault;
-use zabkeeper_core::store::MAX_KEYS_PER_DELETE;
+use zabkeeper_tree::api::{MAX_PATH_BYTES, Refusal, ZkError, ZkOpFailure, ZkResponse};
+use zabkeeper_tree::service::ClientFault;
+use zabkeeper_tree::store::MAX_KEYS_PER_DELETE;
 use zabkeeper_zookeeper::AuthFailure;
 
 /// Why a full node closes a connection, to admit a client of another address.

@@ -1,8 +1,8 @@
 //! Counts the clients of the ZooKeeper port that have no user, and that `access on` would lock out.
 
 use std::collections::HashMap;
-use zabkeeper_core::api::{AccessName, CallerId, VerifiedIdentity};
-use zabkeeper_core::store::AccessTable;
+use zabkeeper_tree::api::{AccessName, CallerId, VerifiedIdentity};
+use zabkeeper_tree::store::AccessTable;
 
 /// Each status request needs the count, so it must not have to visit every connection.
 pub(crate) struct ClientIdentities {

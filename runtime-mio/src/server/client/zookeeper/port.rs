@@ -11,14 +11,14 @@ use crate::reload::ReloadFailures;
 use crate::server::context::Context;
 use std::io;
 use std::sync::Arc;
-use zabkeeper_core::api::{
+use zabkeeper_core::types::{Instant, Micros, Version};
+use zabkeeper_core::zab::Limits;
+use zabkeeper_tree::api::{
     AccessMode, DERIVED_PASSWORDS_FEATURE_LEVEL, LARGE_VALUES_FEATURE_LEVEL,
     ZOOKEEPER_FEATURE_LEVEL,
 };
-use zabkeeper_core::service::Service;
-use zabkeeper_core::store::MAX_VALUE_BYTES;
-use zabkeeper_core::types::{Instant, Micros, Version};
-use zabkeeper_core::zab::Limits;
+use zabkeeper_tree::service::Service;
+use zabkeeper_tree::store::MAX_VALUE_BYTES;
 use zabkeeper_zookeeper::words::{Settings, Whitelist};
 use zabkeeper_zookeeper::{CodecConfig, MAX_PACKET_BYTES, SaslUsers};
 

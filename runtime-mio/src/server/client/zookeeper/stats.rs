@@ -1,9 +1,9 @@
 //! Counts the connections, requests and events of the ZooKeeper port.
 
 use crate::metrics::{Counter, Metrics, Timer};
-use zabkeeper_core::api::{Op, ZkRequest};
-use zabkeeper_core::service::InboundRequest;
 use zabkeeper_core::types::{Micros, WallTime};
+use zabkeeper_tree::api::{Op, ZkRequest};
+use zabkeeper_tree::service::InboundRequest;
 use zabkeeper_zookeeper::words::Latency;
 
 /// The figures of the whole port that [`Metrics`] does not have.

@@ -7,10 +7,10 @@ use crate::server::client::protocol::Protocol;
 use crate::server::client::sockets::{ClientSocket, ClientSockets};
 use crate::server::context::Context;
 use std::time::Duration;
-use zabkeeper_core::api::{CallerId, Path, Query, Response, ZkWatchCounts};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::SessionId;
 use zabkeeper_core::zab::Membership;
+use zabkeeper_tree::api::{CallerId, Path, Query, Response, ZkWatchCounts};
 use zabkeeper_zookeeper::words::{
     self, Client, ClientSession, Environment, FollowerCounts, Mode, MonitorReport, Resources,
     Settings, Summary, TypedFigures, WordSource,

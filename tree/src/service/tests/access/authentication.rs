@@ -3,8 +3,8 @@
 use super::*;
 use crate::api::UserId;
 use crate::api::{Attachment, Secret, SessionCommand};
-use crate::types::{Revision, SessionId};
 use core::assert_matches;
+use zabkeeper_core::types::{Revision, SessionId};
 
 #[test]
 fn pipelined_requests_wait_for_the_lookup_of_a_new_token() {

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::api::{Attachment, SessionSeq};
-use crate::types::SessionId;
 use core::assert_matches;
+use zabkeeper_core::types::SessionId;
 
 const LEADERLESS: NodeBacklog = NodeBacklog { is_leaderless: true, ..NO_BACKLOG };
 const LOCAL: ReadLevel = ReadLevel::Local(Revision::ZERO);

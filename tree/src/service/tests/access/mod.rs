@@ -5,8 +5,8 @@ use crate::api::{
     ACCESS_FEATURE_LEVEL, AccessCommand, AccessMode, AccessName, AccessResponse, CallerId, Grant,
     Permission, VerifiedIdentity,
 };
-use crate::replica::application::Application;
-use crate::types::{EntryMeta, WallTime};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{EntryMeta, WallTime};
 
 mod acls;
 mod authentication;

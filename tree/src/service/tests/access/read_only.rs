@@ -129,7 +129,7 @@ const OBSTACLES: [(&str, Change); 5] = [
         node.service.set_authenticates_members(true);
     }),
     ("an old feature level", |node| {
-        let level = crate::types::Version::new(ZOOKEEPER_FEATURE_LEVEL.get() - 1);
+        let level = zabkeeper_core::types::Version::new(ZOOKEEPER_FEATURE_LEVEL.get() - 1);
         node.transport.store.set_feature_level(level);
     }),
 ];

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::api::{MAX_LARGE_VALUE_BYTES, ParentPolicy, Step, Txn};
-use crate::replica::application::Application;
 use crate::store::MAX_VALUE_BYTES;
-use crate::types::Version;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::Version;
 
 fn harness_at_level(level: u8) -> ServiceHarness {
     let mut harness = ServiceHarness::new(|limits| limits.max_value_bytes = MAX_LARGE_VALUE_BYTES);

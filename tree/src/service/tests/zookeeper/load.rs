@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::api::{SessionCommand, ZOOKEEPER_FEATURE_LEVEL, ZkLifetime};
-use crate::replica::application::Application;
-use crate::types::EntryMeta;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::EntryMeta;
 
 const SESSION: SessionId = SessionId::new(1);
 const SECRET: Secret = Secret::new([1; 16]);
@@ -325,7 +325,7 @@ fn session_of_another_ensemble_ends_before_its_client_learns_of_the_expiry() {
 #[test]
 #[should_panic]
 fn expiry_without_an_end_is_noticed() {
-    use crate::mutants::{self, Mutant};
+    use zabkeeper_core::mutants::{self, Mutant};
     mutants::with(
         Some(Mutant::ExpireWithoutEnd),
         session_of_another_ensemble_ends_before_its_client_learns_of_the_expiry,

@@ -5,12 +5,12 @@
 
 use super::*;
 use crate::api::{LARGE_VALUES_FEATURE_LEVEL, ParentPolicy, SessionCommand, Step, ZkLifetime};
-use crate::replica::Input;
-use crate::replica::application::Application;
-use crate::replica::testing::{Ensemble, NODES};
-use crate::types::EntryMeta;
-use crate::zab::Event;
 use core::assert_matches;
+use zabkeeper_core::replica::Input;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::replica::testing::{Ensemble, NODES};
+use zabkeeper_core::types::EntryMeta;
+use zabkeeper_core::zab::Event;
 
 const REQUEST_COUNT: usize = 200;
 /// A follower's write is forwarded, proposed, flushed, acknowledged and committed.

@@ -5,16 +5,16 @@ use crate::api::{
     AccessResponse, Attachment, CallerId, Command, Grant, Permission, Query, Response, Secret,
     SessionCommand, SessionSeq, VerifiedIdentity, ZkCommand,
 };
-use crate::replica::LoadError;
-use crate::replica::application::Application;
 use crate::store::Store;
 use crate::store::tests::fixture::TreeFixture;
 use crate::store::tests::{path, snapshot_items};
-use crate::types::{ClusterId, Revision};
-use crate::zab::SnapshotItem;
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
+use zabkeeper_core::replica::LoadError;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{ClusterId, Revision};
+use zabkeeper_core::zab::SnapshotItem;
 
 pub(super) const CLUSTER: ClusterId = ClusterId::new(77);
 pub(super) const TIMEOUT_MILLIS: u64 = 2_000;

@@ -7,18 +7,18 @@ use crate::api::{
     AccessCommand, AccessMode, Attachment, CallerId, Command, Credential, Permission,
     SessionCommand, TokenDigest, UserId,
 };
-use crate::replica::LoadError;
-use crate::replica::application::Application;
 use crate::store::tests::fixture::{SECRET, TreeFixture};
 use crate::store::tests::{checkpoint_changes, set};
 use crate::store::{DecodeError, Store};
-use crate::types::{Payload, Revision, SessionId};
-use crate::zab::SnapshotItem;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 use proptest::prelude::*;
+use zabkeeper_core::replica::LoadError;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{Payload, Revision, SessionId};
+use zabkeeper_core::zab::SnapshotItem;
 
 /// Commands that cover every caller, every change of users and roles, and each result that a
 /// session stores for them. They are applied at the revisions 1, 2, 3 and so on.

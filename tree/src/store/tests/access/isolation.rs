@@ -17,14 +17,10 @@ use crate::api::{
     SessionError, Stat, Txn, Watch, WatchScope, WatchStatus, ZkCommand, ZkIds, ZkOp, ZkResponse,
     ZkStat,
 };
-use crate::replica::Request;
-use crate::replica::application::Application;
 use crate::store::Keepalives;
 use crate::store::snapshot::format::{ElementKind, session_key};
 use crate::store::tests::fixture::{SECRET, TreeFixture};
 use crate::store::tests::{set, snapshot_items};
-use crate::types::{Instant, Now, ReadLevel, Revision, WallTime};
-use crate::zab::SnapshotItem;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
@@ -33,6 +29,10 @@ use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseResult, TestRunner};
+use zabkeeper_core::replica::Request;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{Instant, Now, ReadLevel, Revision, WallTime};
+use zabkeeper_core::zab::SnapshotItem;
 
 #[derive(Clone, Debug)]
 enum Action {
@@ -450,8 +450,8 @@ fn a_user_neither_learns_nor_changes_anything_outside_its_grants() {
 #[test]
 #[ignore = "needs time"]
 fn the_property_test_finds_each_planted_bug() {
-    use crate::mutants::{self, Mutant};
     use proptest::strategy::ValueTree;
+    use zabkeeper_core::mutants::{self, Mutant};
     let cases = (strategies::grants(), actions());
     for mutant in [
         Mutant::UncheckedCondition,

@@ -7,14 +7,14 @@ use crate::api::{
     ZkError, ZkId, ZkIds, ZkLifetime, ZkOp, ZkOpFailure, ZkQuery, ZkRead, ZkResponse, ZkStat,
     ZkWatch, ZkWatchKind,
 };
-use crate::replica::application::Application;
 use crate::store::tests::fixture::{SECRET, TreeFixture, add, add_sequential, txn, txn_failure};
 use crate::store::tests::{path, set};
-use crate::types::Revision;
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::assert_matches;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::Revision;
 
 fn with_user(grants: &[(Permission, &str)]) -> (TreeFixture, CallerId) {
     let mut fixture = TreeFixture::at_access_level();

@@ -8,16 +8,16 @@ use crate::api::{
     AccessCommand, AccessMode, AccessResponse, Attachment, CallerId, Command, CreateMode,
     Permission, Query, Response, Secret, SessionCommand, SessionError, ZkCommand, ZkIds,
 };
-use crate::replica::application::Application;
 use crate::store::tests::fixture::{SECRET, TreeFixture, add, txn};
 use crate::store::tests::set;
 use crate::store::{ExpiryState, Keepalives, Store};
-use crate::types::{Instant, Micros, Now, Revision, WallTime};
-use crate::zab::KeepaliveGrace;
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::assert_matches;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{Instant, Micros, Now, Revision, WallTime};
+use zabkeeper_core::zab::KeepaliveGrace;
 
 const DENIED: Response = Response::Session(Err(SessionError::Denied));
 

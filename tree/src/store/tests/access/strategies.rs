@@ -11,7 +11,6 @@ use crate::api::{
 };
 use crate::store::tests::fixture::SECRET;
 use crate::store::tests::path;
-use crate::types::{Payload, Revision, SessionId};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec;
@@ -20,6 +19,7 @@ use proptest::collection::vec as vec_of;
 use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
+use zabkeeper_core::types::{Payload, Revision, SessionId};
 
 /// The first name that a sequential key gets.
 pub(super) const NUMBERED_NAME: &str = "n0000000000";

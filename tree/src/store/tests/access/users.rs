@@ -5,19 +5,19 @@ use crate::api::{
     AccessCommand, AccessError, AccessMode, AccessName, AccessQuery, AccessResponse, CallerId,
     Permission, Query, Response, RoleInfo, TokenDigest, VerifiedIdentity,
 };
-use crate::replica::application::Application;
 use crate::store::access::limits::{
     MAX_CERTIFICATE_NAME_BYTES, MAX_CERTIFICATE_NAMES_PER_USER, MAX_GRANTS_PER_ROLE,
     MAX_PREFIX_BYTES_PER_ROLE, MAX_ROLES, MAX_ROLES_PER_USER, MAX_TOKENS_PER_USER, MAX_USERS,
 };
 use crate::store::tests::fixture::TreeFixture;
 use crate::store::tests::path;
-use crate::types::Revision;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 use core::assert_matches;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::Revision;
 
 /// These digests differ only in their last byte, so the index cannot tell them apart.
 fn digest(last_byte: u8) -> TokenDigest {

@@ -12,18 +12,18 @@ use crate::api::{
     Acl, AclEntry, Check, Command, CommandError, ExpectedState, Path, Permissions, Query, Response,
     Stat, Step, Txn, Watch, WatchReport, WatchScope, WatchStatus, ZkIds,
 };
-use crate::replica::LoadError;
-use crate::replica::application::Application;
 use crate::store::WatchFanout;
 use crate::store::snapshot::format::ElementKind;
 use crate::store::tests::fixture::{add_sequential, txn, txn_failure};
 use crate::store::tests::{path, set};
-use crate::types::Revision;
-use crate::zab::SnapshotItem;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 use proptest::prelude::*;
+use zabkeeper_core::replica::LoadError;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::Revision;
+use zabkeeper_core::zab::SnapshotItem;
 
 fn is_acl(item: &SnapshotItem) -> bool {
     item.key[0] == ElementKind::Acl as u8

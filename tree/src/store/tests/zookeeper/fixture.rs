@@ -5,17 +5,17 @@ use crate::api::{
     SessionCommand, ZOOKEEPER_FEATURE_LEVEL, ZkCommand, ZkError, ZkId, ZkIds, ZkLifetime, ZkOp,
     ZkOpFailure, ZkOpResult, ZkQuery, ZkRead, ZkResponse, ZkStat,
 };
-use crate::replica::LoadError;
-use crate::replica::application::Application;
 use crate::store::tests::fixture::{SECRET, TreeFixture};
 use crate::store::tests::{path, snapshot_items};
 use crate::store::{ImportedTree, Store};
-use crate::types::{ClusterId, Payload, Revision};
-use crate::zab::SnapshotItem;
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use zabkeeper_core::replica::LoadError;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{ClusterId, Payload, Revision};
+use zabkeeper_core::zab::SnapshotItem;
 
 pub(super) const CLUSTER: ClusterId = ClusterId::new(77);
 pub(super) const TIMEOUT_MILLIS: u64 = 4_000;

@@ -14,11 +14,11 @@ use crate::store::session::record::SessionState;
 use crate::store::tests::fixture::SECRET;
 use crate::store::tests::{path, set};
 use crate::store::tree::node::Node;
-use crate::types::{Revision, SessionId};
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 use proptest::prelude::*;
+use zabkeeper_core::types::{Revision, SessionId};
 
 fn sequenced(attachment: Attachment, sequence: u64, command: Command) -> Command {
     Command::Sequenced(

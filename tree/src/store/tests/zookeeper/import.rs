@@ -9,14 +9,14 @@ use crate::api::{
     Acl, Command, MAX_LARGE_VALUE_BYTES, PathError, Query, Response, Secret, SessionCommand,
     SessionError, Step, ZkCommand, ZkError, ZkRead, ZkResponse, ZkStat, session_password,
 };
-use crate::replica::application::Application;
 use crate::store::tests::fixture::SECRET;
 use crate::store::tests::path;
 use crate::store::{ImportError, ImportedLifetime, ImportedStat, MAX_VALUE_BYTES, TreeBuilder};
-use crate::types::{ClusterId, Revision, SessionId, WallTime};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{ClusterId, Revision, SessionId, WallTime};
 
 const LAST_ZXID: i64 = 100;
 /// The wall clock of [`Leader`] at its time 0.

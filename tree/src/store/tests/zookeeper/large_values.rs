@@ -2,12 +2,12 @@
 
 use super::fixture::{ZkFixture, create, set_data};
 use crate::api::{ANY_VERSION, MAX_LARGE_VALUE_BYTES, Query, Response, ZkOp};
-use crate::replica::application::Application;
 use crate::store::Store;
 use crate::store::tests::path;
-use crate::types::Revision;
 use alloc::vec;
 use alloc::vec::Vec;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::Revision;
 
 /// `/b` and `/c` are large.
 fn four_nodes() -> ZkFixture {

@@ -8,15 +8,17 @@ use crate::api::{
     Attachment, CallerId, Command, CommandError, Response, Secret, SessionCommand, SessionError,
     ZkCommand, ZkError, ZkIds, ZkLifetime, ZkRead, ZkStat,
 };
-use crate::replica::Request;
-use crate::replica::application::Application;
 use crate::store::tests::fixture::{SECRET, TreeFixture};
 use crate::store::tests::set;
 use crate::store::{ExpiryState, Keepalives, MAX_KEYS_PER_DELETE, Store};
-use crate::types::{ClusterId, Instant, Micros, Now, ReadLevel, Revision, Version, WallTime};
-use crate::zab::KeepaliveGrace;
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use zabkeeper_core::replica::Request;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::{
+    ClusterId, Instant, Micros, Now, ReadLevel, Revision, Version, WallTime,
+};
+use zabkeeper_core::zab::KeepaliveGrace;
 
 const DENIED: Response = Response::Session(Err(SessionError::Denied));
 

@@ -5,12 +5,12 @@ use super::fixture::ZkFixture;
 use super::reference::ReferenceZnodes;
 use super::strategies::{Action, PATHS, arb_actions, identities};
 use crate::api::{NameList, Path, Permissions, ZkError, ZkRead, ZkResponse};
-use crate::replica::application::Application;
 use crate::store::tests::commands::{apply_changes, snapshot_map};
 use crate::store::tests::{checkpoint_changes, path, snapshot_items};
-use crate::types::ConnId;
 use alloc::vec::Vec;
 use proptest::prelude::*;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::ConnId;
 
 /// Performs the actions in the store and in the reference, and compares their results.
 pub(super) fn run_with_reference(actions: &[Action]) -> (ZkFixture, ReferenceZnodes) {

@@ -4,11 +4,11 @@ use super::model::run_with_reference;
 use super::reference::permits;
 use super::strategies::{arb_actions, arb_path};
 use crate::api::{KeyValue, Owner, Page, Path, Permissions, Query, Response, Stat, ZkIds};
-use crate::replica::application::Application;
 use crate::store::Store;
 use alloc::vec;
 use alloc::vec::Vec;
 use proptest::prelude::*;
+use zabkeeper_core::replica::application::Application;
 
 fn protected(path: &Path) -> KeyValue {
     KeyValue { path: path.clone(), value: None, stat: Stat::default() }

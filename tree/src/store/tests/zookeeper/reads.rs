@@ -10,13 +10,13 @@ use crate::api::{
     Acl, Command, Permissions, Response, ZkCommand, ZkError, ZkEvent, ZkIds, ZkLifetime, ZkOp,
     ZkRead, ZkResponse, ZkStat, ZkWatch,
 };
-use crate::replica::application::Application;
 use crate::store::Store;
 use crate::store::tests::{path, set};
-use crate::types::Revision;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 use core::assert_matches;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::Revision;
 
 /// `/big` with a thousand children, whose names take eight bytes each in a reply.
 fn big_parent() -> ZkFixture {

@@ -6,10 +6,10 @@ use crate::api::{
     ZkOpFailure, ZkOpResult, ZkStat,
 };
 use crate::store::tests::reference_tree::entry_meta;
-use crate::types::Payload;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
+use zabkeeper_core::types::Payload;
 
 #[derive(Clone, Default)]
 pub(super) struct Znode {

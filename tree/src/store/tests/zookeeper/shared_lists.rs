@@ -2,11 +2,11 @@
 
 use super::fixture::{ZkFixture, create, delete, private_acl, set_acl, super_ids};
 use crate::api::{NameList, Path, Response, ZkError, ZkIds, ZkRead, ZkResponse};
-use crate::replica::application::Application;
 use crate::store::tests::set;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
+use zabkeeper_core::replica::application::Application;
 
 fn child(parent: &str, index: usize) -> String {
     format!("{parent}/{index:0300}")

@@ -5,12 +5,12 @@ use super::fixture::{
     super_ids,
 };
 use crate::api::{Stat, ZkError, ZkOp, ZkOpResult, ZkRead, ZkResponse, ZkStat};
-use crate::replica::application::Application;
 use crate::store::snapshot::format::to_item;
 use crate::store::tests::reference_tree::entry_meta;
 use crate::store::tests::{path, set};
 use crate::store::tree::node::Node;
 use alloc::vec;
+use zabkeeper_core::replica::application::Application;
 
 /// A fixture with the node `/a`, whose stat would take billions of writes to reach.
 fn with_edited_stat(edit: impl FnOnce(&mut Stat)) -> ZkFixture {

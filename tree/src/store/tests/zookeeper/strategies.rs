@@ -5,12 +5,12 @@ use crate::api::{
     Acl, AclEntry, AclScheme, Command, Path, Permissions, ZkError, ZkId, ZkIds, ZkLifetime, ZkOp,
 };
 use crate::store::tests::path;
-use crate::types::Payload;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 use proptest::prelude::*;
 use proptest::sample::select;
+use zabkeeper_core::types::Payload;
 
 pub(super) const PATHS: [&str; 7] = ["", "a", "b", "a/a", "a/b", "b/a", "a/a/a"];
 

@@ -9,14 +9,14 @@ use crate::api::{
     ANY_VERSION, Acl, CallerId, Command, CommandError, CreateMode, MAX_KEYS_PER_UNDELETE, Owner,
     Path, Response, SessionSeq, UndeleteAction, UndeleteKey, UndeleteLifetime, ZkLifetime, ZkOp,
 };
-use crate::replica::application::Application;
 use crate::store::tests::fixture::{add, txn};
 use crate::store::tests::{path, snapshot_items};
 use crate::store::{DecodeError, Store, UndeletePlan, UndeleteStep};
-use crate::types::Revision;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::Revision;
 
 fn creation(text: &str, lifetime: UndeleteLifetime) -> UndeleteKey {
     let acl = private_acl();

@@ -7,15 +7,15 @@ use crate::api::{
     ANY_VERSION, Acl, CallerId, Path, Query, Response, RevisionChanges, Watch, WatchReport,
     WatchScope, WatchStatus, ZOOKEEPER_FEATURE_LEVEL, ZkOp,
 };
-use crate::replica::application::Application;
 use crate::store::tests::path;
 use crate::store::{MAX_EVENT_BYTES_PER_ENTRY, Store, WatchFanout};
-use crate::types::Revision;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 use proptest::prelude::*;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::Revision;
 
 /// The version of each key.
 type Versions = BTreeMap<Path, u64>;
