@@ -81,7 +81,7 @@ impl NodeDriver {
         if input.next_bool() {
             // Small limits make rare situations frequent.
             config.limits.retain_bytes = 300;
-            config.limits.checkpoint_bytes = 300;
+            config.limits.checkpoint_bytes = Some(300);
             config.limits.window_bytes = 300;
             config.limits.message_bytes = 120;
             config.limits.pending_requests = 4;

@@ -75,7 +75,7 @@ fn address_remark(
     options: &ServerOptions,
     limits: ClientLimits,
 ) -> Option<String> {
-    if config.has_max_clients_per_address || options.node().net.clients_of_one.is_some() {
+    if config.has_max_clients_per_address || options.node().net.max_clients_per_addr.is_some() {
         return None;
     }
     let protection = match limits.fair_share {

@@ -84,9 +84,10 @@ pub struct Limits {
     /// The total size in bytes of the applied entries after which the next checkpoint begins. A
     /// lower value shortens a restart, which applies the entries since the last checkpoint again.
     ///
-    /// If this limit and `checkpoint_entries` have their default values, both grow up to fourfold,
-    /// as long as this one stays within a quarter of the state's size.
-    pub checkpoint_bytes: usize,
+    /// With `None`, the node chooses: it begins with 16 MiB, and raises both that and
+    /// `checkpoint_entries` up to fourfold, within a quarter of the state's size. With `Some`, both
+    /// limits are exact.
+    pub checkpoint_bytes: Option<usize>,
     /// The number of applied entries after which the next checkpoint begins.
     pub checkpoint_entries: usize,
     /// The number of changed elements that one step reads for a checkpoint. A higher number
@@ -145,6 +146,11 @@ impl Limits {
     /// Number of bytes by which `command_bytes` should exceed the maximum size of a value. This is
     /// enough for the longest path and the other fields of a command.
     pub const COMMAND_OVERHEAD: usize = 8 << 10;
+
+    /// `checkpoint_bytes`, or the lowest value that the node chooses without it.
+    pub fn min_checkpoint_bytes(&self) -> usize {
+        self.checkpoint_bytes.unwrap_or(16 << 20)
+    }
 }
 
 impl Default for Limits {
@@ -153,7 +159,7 @@ impl Default for Limits {
             retain_bytes: 512 << 10,
             retain_entries: 100_000,
             journal_bytes: 1 << 30,
-            checkpoint_bytes: 16 << 20,
+            checkpoint_bytes: None,
             checkpoint_entries: 200_000,
             checkpoint_part: 256,
             read_part: 1000,

@@ -85,7 +85,7 @@ impl NodeState {
     /// yet, before [`interval_factor`] is applied.
     fn max_unsaved_bytes(&self) -> usize {
         let limits = &self.cfg.limits;
-        limits.retain_bytes.max(limits.checkpoint_bytes).saturating_mul(4)
+        limits.retain_bytes.max(limits.min_checkpoint_bytes()).saturating_mul(4)
     }
 
     /// The log entries that stay on disk for followers when the log is pruned. `None` if the size
@@ -102,7 +102,7 @@ impl NodeState {
         let limits = &self.cfg.limits;
         let state_bytes = self.state_bytes?;
         let retained_bytes = (state_bytes / STATE_TO_RETAINED_RATIO)
-            .max(limits.checkpoint_bytes)
+            .max(limits.min_checkpoint_bytes())
             .min(limits.journal_bytes);
         mutant!(KeepNothing: hold = None);
         let credit_bytes = hold.map_or(0, |hold| hold.credit_bytes.min(state_bytes));

@@ -100,7 +100,7 @@ impl Node {
         let mut config = Config::new(id);
         // A checkpoint would charge the work for all earlier writes to whichever workload is
         // running.
-        config.limits.checkpoint_bytes = usize::MAX;
+        config.limits.checkpoint_bytes = Some(usize::MAX);
         config.limits.checkpoint_entries = usize::MAX;
         let (mut replica, outputs) =
             Replica::restore(config, recovered, Store::default(), seed, now).expect("a new node");

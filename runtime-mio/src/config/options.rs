@@ -275,7 +275,7 @@ impl ServerOptions {
     #[doc(hidden)]
     pub fn add_zoo_cfg(&mut self, config: &ZooConfig) {
         if let Some(port) = &mut self.zookeeper {
-            let address_limit = self.node.net.clients_of_one;
+            let address_limit = self.node.net.max_clients_per_addr;
             port.zoo_cfg =
                 Some(ZooCfgSettings::new(config, address_limit, port.max_session_millis));
             if let Some((listener, tls_port)) = port.tls.as_mut().zip(config.tls.as_ref()) {

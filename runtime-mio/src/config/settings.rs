@@ -30,7 +30,7 @@ pub struct NetLimits {
     pub clients: usize,
     /// Maximum number of client connections from one address. `None` means 15/16 of the maximum
     /// number of all client connections.
-    pub clients_of_one: Option<usize>,
+    pub max_clients_per_addr: Option<usize>,
     /// Maximum memory of all client connections together, in bytes. It includes buffers, unanswered
     /// requests and watches. The real limit is at most an eighth of the memory available to the
     /// process, and by default exactly that.
@@ -70,7 +70,7 @@ impl Default for NetLimits {
         Self {
             value_bytes: service_limits.max_value_bytes,
             clients: service_limits.max_clients,
-            clients_of_one: service_limits.max_clients_per_addr,
+            max_clients_per_addr: service_limits.max_clients_per_addr,
             clients_memory: default_budget_bytes(service_limits.memory_bytes),
             client_requests: service_limits.max_pending_requests,
             client_buffer: service_limits.max_unsent_bytes,
@@ -142,20 +142,16 @@ pub(super) fn parse_limits(
     let mut stall_ms = to_millis(net.client_stall);
     let mut request_ms = to_millis(net.client_request);
     let mut idle_ms = to_millis(net.client_idle);
-    let mut per_address = 0;
     let min_memory = MIN_CLIENT_MEMORY_BYTES as u64;
     let settings = [
         ("RetainBytes", &mut core.retain_bytes, 1 << 12..=1 << 36),
         ("RetainEntries", &mut core.retain_entries, 1..=1 << 32),
         ("JournalBytes", &mut core.journal_bytes, 0..=1 << 40),
-        ("CheckpointBytes", &mut core.checkpoint_bytes, 1 << 12..=1 << 36),
-        ("CheckpointEntries", &mut core.checkpoint_entries, 1..=1 << 32),
         ("ValueBytes", &mut net.value_bytes, 1..=MAX_LARGE_VALUE_BYTES as u64),
         ("FreeBytes", &mut free_bytes, 0..=1 << 50),
         ("TreeBytes", &mut core.state_bytes, 1 << 20..=1 << 50),
         ("TreeKeys", &mut core.state_elements, 1_000..=1 << 40),
         ("Clients", &mut net.clients, 1..=1 << 20),
-        ("ClientsPerAddress", &mut per_address, 1..=1 << 20),
         ("ClientsBytes", &mut net.clients_memory, min_memory..=1 << 40),
         ("ClientRequests", &mut net.client_requests, 1..=1 << 20),
         ("ClientBufferBytes", &mut net.client_buffer, 1 << 16..=1 << 36),
@@ -165,12 +161,26 @@ pub(super) fn parse_limits(
         ("ClientIdleMs", &mut idle_ms, 1..=1 << 40),
         ("PeerBufferBytes", &mut net.peer_buffer, 1 << 20..=1 << 36),
     ];
-    let known_names: Vec<&str> = settings.iter().map(|(name, ..)| *name).collect();
+    let mut checkpoint_entries = None;
+    let optional_settings = [
+        ("CheckpointBytes", &mut core.checkpoint_bytes, 1 << 12..=1 << 36),
+        ("CheckpointEntries", &mut checkpoint_entries, 1..=1 << 32),
+        ("ClientsPerAddress", &mut net.max_clients_per_addr, 1..=1 << 20),
+    ];
+    let mut known_names: Vec<&str> = settings.iter().map(|(name, ..)| *name).collect();
+    known_names.extend(optional_settings.iter().map(|(name, ..)| *name));
     let mut fields = ObjectFields::new(file, "Limits", json, &known_names)?;
+    let to_usize = |value| usize::try_from(value).unwrap_or(usize::MAX);
     for (name, target, range) in settings {
-        if let Some(value) = fields.take_number(name, range)? {
-            *target = usize::try_from(value).unwrap_or(usize::MAX);
-        }
+        *target = fields.take_number(name, range)?.map_or(*target, to_usize);
+    }
+    for (name, target, range) in optional_settings {
+        *target = fields.take_number(name, range)?.map(to_usize);
+    }
+    if let Some(count) = checkpoint_entries {
+        core.checkpoint_entries = count;
+        // Otherwise, the node would raise both limits for a large state.
+        core.checkpoint_bytes = Some(core.min_checkpoint_bytes());
     }
     if net.clients_memory < net.client_memory_for_values() {
         return Err(fields.contradiction("ClientsBytes", "must be at least four times ValueBytes"));
@@ -182,7 +192,6 @@ pub(super) fn parse_limits(
     // limit, and a leader would disconnect its followers.
     net.peer_buffer = net.peer_buffer.max(MIN_PEER_BUFFER_BYTES);
     core.command_bytes = net.value_bytes + Limits::COMMAND_OVERHEAD;
-    net.clients_of_one = Some(per_address).filter(|per_address| *per_address > 0);
     net.client_stall = Micros::millis(stall_ms as u64);
     net.client_request = Micros::millis(request_ms as u64);
     net.client_idle = Micros::millis(idle_ms as u64);

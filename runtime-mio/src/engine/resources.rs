@@ -51,21 +51,23 @@ pub(crate) fn fit_log_to_host(config: &mut ServerConfig) {
     let limits = &mut config.core.limits;
     if let Some(disk_bytes) = storage::file_system_bytes(&config.data_dir) {
         let disk_share = usize::try_from(disk_bytes / DISK_SIZE_DIVISOR).unwrap_or(usize::MAX);
-        limits.checkpoint_bytes = limits.checkpoint_bytes.min(disk_share.max(MIN_CHECKPOINT_BYTES));
+        let max_bytes = disk_share.max(MIN_CHECKPOINT_BYTES);
+        if max_bytes < limits.min_checkpoint_bytes() {
+            limits.checkpoint_bytes = Some(max_bytes);
+        }
         config.storage.journal.limit_segment_bytes(disk_bytes / DISK_SIZE_DIVISOR);
     }
     if let Some(memory_bytes) = memory_limit_bytes() {
-        let interval_bytes = limits.checkpoint_bytes as u64;
+        let interval_bytes = limits.min_checkpoint_bytes() as u64;
         let max_bytes = max_checkpoint_bytes(memory_bytes, max_state_bytes as u64);
         if interval_bytes > max_bytes {
             log::warn!(
                 "this node might run out of memory when it restarts: up to {} MiB of log, {} MiB of \
                  data (Limits.TreeBytes) and its buffers must fit into {} MiB. Set \
-                 Limits.CheckpointBytes to at most {}, or give the node more memory",
+                 Limits.CheckpointBytes to at most {max_bytes}, or give the node more memory",
                 interval_bytes.saturating_mul(MAX_UNSAVED_INTERVALS) >> 20,
                 max_state_bytes >> 20,
                 memory_bytes >> 20,
-                fixed_checkpoint_bytes(max_bytes)
             );
         }
     }
@@ -77,13 +79,7 @@ pub(crate) fn fit_log_to_host(config: &mut ServerConfig) {
 fn max_checkpoint_bytes(memory_bytes: u64, max_state_bytes: u64) -> u64 {
     let spare_bytes = memory_bytes.saturating_sub(max_state_bytes);
     let log_bytes = spare_bytes - spare_bytes / 4;
-    (log_bytes / MAX_UNSAVED_INTERVALS).max(Limits::default().checkpoint_bytes as u64)
-}
-
-/// A setting that keeps the interval within `max_bytes`. The default would not, because a node
-/// extends that interval for large states and values.
-fn fixed_checkpoint_bytes(max_bytes: u64) -> u64 {
-    if max_bytes == Limits::default().checkpoint_bytes as u64 { max_bytes - 1 } else { max_bytes }
+    (log_bytes / MAX_UNSAVED_INTERVALS).max(Limits::default().min_checkpoint_bytes() as u64)
 }
 
 /// The value of `Limits.TreeBytes` that applies on this machine. Without an `engine`, it is that of a

@@ -148,7 +148,7 @@ pub(super) fn service_limits(config: &ServerConfig) -> Limits {
     Limits {
         max_value_bytes: net.value_bytes,
         max_clients: net.clients,
-        max_clients_per_addr: net.clients_of_one,
+        max_clients_per_addr: net.max_clients_per_addr,
         memory_bytes: net.clients_memory,
         max_pending_requests: net.client_requests,
         max_unsent_bytes: net.client_buffer,

@@ -49,7 +49,7 @@ pub(crate) fn check_journal_backlog(host: &Host, actions: &[Action]) -> CheckRes
     }
     let flushed = host.disk.journal_state.log.last().txid;
     let bytes: usize = host.issued_journal.log.entries_after(flushed).map(Entry::size).sum();
-    let limit = host.config.limits.retain_bytes.max(host.config.limits.checkpoint_bytes);
+    let limit = host.config.limits.retain_bytes.max(host.config.limits.min_checkpoint_bytes());
     check_queue_size(host.id, "unflushed bytes before a proposal", bytes as u64, limit as u64)
 }
 
@@ -77,7 +77,7 @@ impl QueueLimits {
         let slack = max_value_bytes + limits.message_bytes as u64 + 8_192;
         let window = limits.window_bytes as u64 + slack;
         let parts = limits.window_chunks * slack;
-        let log = 4 * limits.retain_bytes.max(limits.checkpoint_bytes) as u64;
+        let log = 4 * limits.retain_bytes.max(limits.min_checkpoint_bytes()) as u64;
         // In some runs, the limits are so small that the fixed overhead of each log entry matters.
         // Raise the limit by an eighth to account for this overhead.
         let log = log + log / 8;

@@ -192,7 +192,7 @@ impl From<&Limits> for LimitOptions {
         Self {
             retain_bytes: limits.retain_bytes,
             retain_entries: limits.retain_entries,
-            checkpoint_bytes: limits.checkpoint_bytes,
+            checkpoint_bytes: limits.min_checkpoint_bytes(),
             checkpoint_entries: limits.checkpoint_entries,
             checkpoint_part: limits.checkpoint_part,
             read_part: limits.read_part,
@@ -284,7 +284,7 @@ impl SimOptions {
         config.limits = Limits {
             retain_bytes: limits.retain_bytes,
             retain_entries: limits.retain_entries,
-            checkpoint_bytes: limits.checkpoint_bytes,
+            checkpoint_bytes: Some(limits.checkpoint_bytes),
             checkpoint_entries: limits.checkpoint_entries,
             checkpoint_part: limits.checkpoint_part,
             read_part: limits.read_part,

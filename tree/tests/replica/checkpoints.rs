@@ -105,7 +105,7 @@ fn the_interval_follows_the_size_of_the_state_and_writes_never_stop() {
 #[test]
 fn a_slow_replay_before_a_checkpoint_is_no_stall_of_the_store() {
     let limits = Limits {
-        checkpoint_bytes: 64 << 10,
+        checkpoint_bytes: Some(64 << 10),
         retain_bytes: 4096,
         apply_part: 1,
         ..Limits::default()

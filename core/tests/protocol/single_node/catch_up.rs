@@ -46,7 +46,7 @@ impl NodeHarness {
 fn syncing_follower_with_small_limits() -> NodeHarness {
     let mut config = Config::new(n(1));
     config.limits.retain_bytes = 2 * COMMAND_BYTES;
-    config.limits.checkpoint_bytes = 4 * COMMAND_BYTES;
+    config.limits.checkpoint_bytes = Some(4 * COMMAND_BYTES);
     start_sync(NodeHarness::with_committed(config, 0, t(1, 1)))
 }
 

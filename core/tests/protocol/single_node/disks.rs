@@ -138,7 +138,7 @@ fn expired_requests_do_not_hide_a_stuck_disk() {
 fn a_stuck_state_store_halts_the_node_at_the_log_limit() {
     let mut config = Config::new(n(3));
     config.limits.retain_bytes = 300;
-    config.limits.checkpoint_bytes = 300;
+    config.limits.checkpoint_bytes = Some(300);
     let mut harness = NodeHarness::established_leader_with(config);
     let submit = |request_id| Event::Submit(vec![submission(request_id)]);
     // The first writes start a checkpoint. It never completes, because the state store is stuck.

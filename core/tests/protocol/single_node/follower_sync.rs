@@ -583,7 +583,7 @@ fn log_is_retained_while_snapshot_transfer_progresses() {
         let mut config = Config::new(n(3));
         config.limits.retain_entries = 2;
         config.limits.retain_bytes = 1000;
-        config.limits.checkpoint_bytes = 1000;
+        config.limits.checkpoint_bytes = Some(1000);
         config.limits.journal_bytes = 5000;
         let mut harness = NodeHarness::established_leader_with(config);
         harness.node.set_state_bytes(1 << 20);

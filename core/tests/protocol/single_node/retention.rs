@@ -11,7 +11,7 @@ const COMMAND_BYTES: usize = 1_000;
 fn leader_after_writes(state_bytes: usize, acknowledging: &[ConnId]) -> NodeHarness {
     let limits = Limits {
         retain_bytes: RETAIN_BYTES,
-        checkpoint_bytes: CHECKPOINT_BYTES,
+        checkpoint_bytes: Some(CHECKPOINT_BYTES),
         window_bytes: 2 * COMMAND_BYTES,
         state_bytes,
         ..Limits::default()

@@ -36,7 +36,7 @@ fn checkpoints(harness: &NodeHarness) -> Vec<Txid> {
 /// The second of three committed writes makes a checkpoint due. Also returns their disk writes.
 fn leader_with_due_checkpoint() -> (NodeHarness, Vec<WriteId>) {
     let mut harness =
-        leader_with_held_disk(Limits { checkpoint_bytes: 10_000, ..Limits::default() });
+        leader_with_held_disk(Limits { checkpoint_bytes: Some(10_000), ..Limits::default() });
     let mut writes = Vec::new();
     for request_id in 1..=3 {
         submit(&mut harness, request_id, 6_000);
@@ -73,7 +73,8 @@ fn a_hung_disk_ends_the_leadership_and_the_checkpoint_follows_its_recovery() {
 
 #[test]
 fn applied_entries_count_against_the_budget_until_they_are_flushed() {
-    let limits = Limits { checkpoint_bytes: 100_000, retain_bytes: 1_000, ..Limits::default() };
+    let limits =
+        Limits { checkpoint_bytes: Some(100_000), retain_bytes: 1_000, ..Limits::default() };
     let mut harness = leader_with_held_disk(limits);
     for request_id in 1..=10 {
         assert!(submit(&mut harness, request_id, 10_000));
