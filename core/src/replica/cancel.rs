@@ -7,7 +7,7 @@
 use super::Replica;
 use super::application::Application;
 use crate::types::{Micros, Now, Payload, RequestId};
-use crate::zab::{Actions, EntryBody, Event, Submission, Upcall};
+use crate::zab::{Actions, EntryBody, ReplicaEvent, Submission, Upcall};
 use alloc::collections::BTreeSet;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -75,7 +75,7 @@ impl<A: Application> Replica<A> {
         };
         let deadline = now.at.after(UNDO_TIMEOUT);
         let submission = Submission { ticket: request_id, body, deadline, grows: false };
-        self.node.handle(now, Event::Submit(vec![submission]), actions);
+        self.node.handle(now, ReplicaEvent::Submit(vec![submission]), actions);
         self.queue_upcalls(actions);
     }
 }

@@ -4,7 +4,7 @@
 use super::Replica;
 use super::application::{Application, Job, LoadError, SaveError};
 use crate::types::{ConnId, Now};
-use crate::zab::{Actions, Event, HaltReason, Position, Upcall};
+use crate::zab::{Actions, Event, HaltReason, Position, ReplicaEvent, Upcall};
 use alloc::vec::Vec;
 use core::mem;
 use core::task::Poll;
@@ -61,7 +61,7 @@ impl<A: Application> Replica<A> {
             }));
         }
         for conn in waiting {
-            let empty_part = Event::SnapshotRead { conn, items: Vec::new(), last: false };
+            let empty_part = ReplicaEvent::SnapshotRead { conn, items: Vec::new(), last: false };
             self.node.handle(now, empty_part, actions);
         }
     }
@@ -129,18 +129,18 @@ impl<A: Application> Replica<A> {
         }
     }
 
-    pub(super) fn open_snapshot(&mut self, now: Now, conn: ConnId) -> Option<Event> {
+    pub(super) fn open_snapshot(&mut self, now: Now, conn: ConnId) -> Option<ReplicaEvent> {
         self.app.open_snapshot(conn);
         self.jobs.snapshots.insert(conn, (self.app.digest(), self.app.memory_bytes() as u64));
         self.poll_snapshot(now, conn)
     }
 
-    fn poll_snapshot(&mut self, now: Now, conn: ConnId) -> Option<Event> {
+    fn poll_snapshot(&mut self, now: Now, conn: ConnId) -> Option<ReplicaEvent> {
         self.jobs.run_unless_delegated(&mut self.app);
         let Poll::Ready(result) = self.app.poll_snapshot(conn) else { return None };
         let (digest, bytes) = self.jobs.snapshots.remove(&conn)?;
         match result {
-            Ok(()) => Some(Event::SnapshotOpened { conn, digest, bytes }),
+            Ok(()) => Some(ReplicaEvent::SnapshotOpened { conn, digest, bytes }),
             Err(error) => {
                 self.jobs.set_error(now, error);
                 self.jobs.failed_snapshots.insert(conn);
@@ -154,17 +154,17 @@ impl<A: Application> Replica<A> {
         now: Now,
         stage: u64,
         actions: &mut Actions,
-    ) -> Option<Event> {
+    ) -> Option<ReplicaEvent> {
         let Some(incoming) = self.incoming_snapshot.as_mut().filter(|incoming| incoming.is_valid)
         else {
-            return Some(Event::SnapshotVerified { stage, good: false });
+            return Some(ReplicaEvent::SnapshotVerified { stage, good: false });
         };
         incoming.stage = Some(stage);
         incoming.app.prepare_finish_load(incoming.header.at.revision);
         self.poll_verification(now, actions)
     }
 
-    fn poll_verification(&mut self, now: Now, actions: &mut Actions) -> Option<Event> {
+    fn poll_verification(&mut self, now: Now, actions: &mut Actions) -> Option<ReplicaEvent> {
         let incoming = self.incoming_snapshot.as_mut()?;
         let stage = incoming.stage?;
         self.jobs.run_unless_delegated(&mut incoming.app);
@@ -173,7 +173,7 @@ impl<A: Application> Replica<A> {
         }
         incoming.stage = None;
         match incoming.finish() {
-            Ok(()) => Some(Event::SnapshotVerified { stage, good: true }),
+            Ok(()) => Some(ReplicaEvent::SnapshotVerified { stage, good: true }),
             Err(error) => Some(self.reject_snapshot(now, stage, error, actions)),
         }
     }
@@ -186,10 +186,10 @@ impl<A: Application> Replica<A> {
         stage: u64,
         error: LoadError,
         actions: &mut Actions,
-    ) -> Event {
+    ) -> ReplicaEvent {
         if let LoadError::Undecodable { reason, .. } = error {
             self.node.halt(now, HaltReason::UndecodableState { reason }, actions);
         }
-        Event::SnapshotVerified { stage, good: false }
+        ReplicaEvent::SnapshotVerified { stage, good: false }
     }
 }

@@ -6,7 +6,7 @@ use super::incoming_snapshot::IncomingSnapshot;
 use super::outputs::{ClientOutput, Outputs};
 use super::{PendingRead, Replica, StepBudget};
 use crate::types::{Now, Payload, RefuseReason, ReplicaResult, RequestId};
-use crate::zab::{Action, Actions, Checkpoint, EntryBody, Event, Position, Upcall};
+use crate::zab::{Action, Actions, Checkpoint, EntryBody, Event, Position, ReplicaEvent, Upcall};
 use core::{iter, mem};
 
 impl<A: Application> Replica<A> {
@@ -153,7 +153,7 @@ impl<A: Application> Replica<A> {
         upcall: Upcall,
         actions: &mut Actions,
         out: &mut Outputs<A>,
-    ) -> Option<Event> {
+    ) -> Option<ReplicaEvent> {
         match upcall {
             Upcall::Deliver { at: position, body, ticket: request_id } => {
                 self.apply_entry(now, position, body, request_id, actions, out);
@@ -178,7 +178,7 @@ impl<A: Application> Replica<A> {
             Upcall::OpenSnapshot(conn) => return self.open_snapshot(now, conn),
             Upcall::ReadSnapshot { conn, max_bytes } => {
                 let (items, is_last) = self.app.read_snapshot(conn, max_bytes);
-                return Some(Event::SnapshotRead { conn, items, last: is_last });
+                return Some(ReplicaEvent::SnapshotRead { conn, items, last: is_last });
             }
             Upcall::CloseSnapshot(conn) => {
                 self.jobs.forget_snapshot(conn);

@@ -41,7 +41,7 @@ pub struct Submission {
     pub grows: bool,
 }
 
-/// An input of the node. Each event results in a list of actions.
+/// An input of the node from its runtime. Each event results in a list of actions.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub enum Event {
@@ -109,16 +109,25 @@ pub enum Event {
     },
     /// A write or flush failed.
     StorageFailed,
-    /// Clients of this node request writes, in this order.
-    Submit(Vec<Submission>),
-    /// The application proposes these commands. They are dropped unless this node leads.
-    Propose(Vec<Payload>),
     /// Transfer the leadership to this voter or, if `None`, to any voter that can take over.
     /// Ignored unless this node leads.
     TransferLeadership(Option<NodeId>),
     /// An operator's request. [`Node::check_admin`](crate::zab::Node::check_admin) checks in
     /// advance whether it will be accepted. Ignored unless this node leads.
     Administer(AdminRequest),
+    /// Cancels these requests: their clients no longer wait for a response.
+    Forget(Vec<RequestId>),
+}
+
+/// An input of the node from its [`Replica`](crate::Replica), which speaks for the application and
+/// its clients. A runtime never creates one.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[allow(missing_docs, reason = "the names describe the fields")]
+pub enum ReplicaEvent {
+    /// Clients of this node request writes, in this order.
+    Submit(Vec<Submission>),
+    /// The application proposes these commands. They are dropped unless this node leads.
+    Propose(Vec<Payload>),
     /// Clients of this node request linearizable reads, each with a deadline. [`Upcall::Readable`]
     /// follows for each read that can be answered.
     Read(Vec<(RequestId, Instant)>),
@@ -126,8 +135,6 @@ pub enum Event {
     /// the lowest revision at which it can be answered. [`Upcall::Readable`] follows for each read
     /// that can be answered.
     Await(Vec<(RequestId, Instant, Revision)>),
-    /// Cancels these requests: their clients no longer wait for a response.
-    Forget(Vec<RequestId>),
     /// The application has frozen its current state for reading, as [`Upcall::OpenSnapshot`]
     /// requested.
     SnapshotOpened {
@@ -154,6 +161,26 @@ pub enum Event {
         /// True if the snapshot was loaded completely and has the announced digest.
         good: bool,
     },
+}
+
+/// Any input of [`Node::handle`](crate::zab::Node::handle).
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[allow(missing_docs, reason = "the types describe the variants")]
+pub enum NodeEvent {
+    Runtime(Event),
+    Replica(ReplicaEvent),
+}
+
+impl From<Event> for NodeEvent {
+    fn from(event: Event) -> Self {
+        Self::Runtime(event)
+    }
+}
+
+impl From<ReplicaEvent> for NodeEvent {
+    fn from(event: ReplicaEvent) -> Self {
+        Self::Replica(event)
+    }
 }
 
 /// An output of the node for the runtime. The runtime must keep the order of the actions on the
@@ -270,11 +297,11 @@ pub enum Upcall {
     /// Report the outcome of this request as unknown: it may have been executed, or may be executed
     /// later.
     Unknown(RequestId),
-    /// Freeze the current state for reading in parts; answer with [`Event::SnapshotOpened`].
+    /// Freeze the current state for reading in parts; answer with [`ReplicaEvent::SnapshotOpened`].
     OpenSnapshot(ConnId),
-    /// Read the next part of the frozen state; answer with [`Event::SnapshotRead`].
+    /// Read the next part of the frozen state; answer with [`ReplicaEvent::SnapshotRead`].
     ReadSnapshot {
-        /// The connection that [`Event::SnapshotRead`] must name.
+        /// The connection that [`ReplicaEvent::SnapshotRead`] must name.
         conn: ConnId,
         /// The approximate size of the part in bytes.
         max_bytes: usize,
@@ -284,13 +311,13 @@ pub enum Upcall {
     /// Begin to build a second state from an incoming snapshot, beside the current state.
     BeginInstall(SnapshotHeader),
     /// Load a part of the incoming snapshot. If that fails, answer at once with
-    /// [`Event::SnapshotVerified`].
+    /// [`ReplicaEvent::SnapshotVerified`].
     InstallItems {
         /// Identifies the snapshot.
         stage: u64,
         items: Vec<SnapshotItem>,
     },
-    /// Verify the complete snapshot with this id; answer with [`Event::SnapshotVerified`].
+    /// Verify the complete snapshot with this id; answer with [`ReplicaEvent::SnapshotVerified`].
     VerifyInstall(u64),
     /// Replace the current state with the incoming snapshot, which is durable.
     FinishInstall,

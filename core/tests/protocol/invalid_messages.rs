@@ -10,8 +10,9 @@ use zabkeeper_core::types::{
 use zabkeeper_core::zab::{
     Action, Actions, BootTokens, Candidate, CloseReason, CommandFilter, Config, Entry, EntryBody,
     EpochAck, EpochPromise, Event, FollowerInfo, ForwardedWrite, HaltReason, Identity, Member,
-    Membership, Message, Node, NotReadyReason, Note, PeerFault, PeerState, Position, RecordedToken,
-    RecoveredState, Rejection, ReplayStamp, RequestOrigin, RoleStatus, SUPPORTED_VERSIONS, Vote,
+    Membership, Message, Node, NodeEvent, NotReadyReason, Note, PeerFault, PeerState, Position,
+    RecordedToken, RecoveredState, Rejection, ReplayStamp, ReplicaEvent, RequestOrigin, RoleStatus,
+    SUPPORTED_VERSIONS, Vote,
 };
 
 const CONN1: ConnId = ConnId::new(1);
@@ -114,7 +115,7 @@ impl NodeHarness {
         harness
     }
 
-    fn handle_event(&mut self, event: Event) {
+    fn handle_event(&mut self, event: impl Into<NodeEvent>) {
         let mut out = Actions::new();
         self.node.handle(clock_at(self.now_micros), event, &mut out);
         self.node.assert_invariants();
@@ -577,7 +578,7 @@ fn a_node_that_cannot_vote_reports_the_reason() {
     let body = b"a".as_slice().into();
     let deadline = Instant::from_micros(u64::MAX);
     let request_id = RequestId::new(1);
-    harness.handle_event(Event::Submit(vec![zabkeeper_core::zab::Submission {
+    harness.handle_event(ReplicaEvent::Submit(vec![zabkeeper_core::zab::Submission {
         ticket: request_id,
         body,
         deadline,
@@ -623,7 +624,7 @@ fn the_cost_of_a_batch_of_reads_is_independent_of_waiting_ones() {
             let read = vec![(request_id, Instant::from_micros(u64::MAX))];
             let started_at = std::time::Instant::now();
             let mut out = Actions::new();
-            harness.node.handle(clock_at(harness.now_micros), Event::Read(read), &mut out);
+            harness.node.handle(clock_at(harness.now_micros), ReplicaEvent::Read(read), &mut out);
             assert_eq!(out.actions.len(), 1, "the leader is asked");
             started_at.elapsed()
         });

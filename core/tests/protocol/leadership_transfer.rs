@@ -2,7 +2,7 @@
 
 use crate::network::{LATENCY_MICROS, MICROS_PER_SECOND, TestNetwork, n};
 use zabkeeper_core::types::{Instant, NodeId, RequestId};
-use zabkeeper_core::zab::{Event, Note, Submission};
+use zabkeeper_core::zab::{Event, Note, ReplicaEvent, Submission};
 
 /// Creates three nodes, and waits until they have a leader. `entries` contains the number of log
 /// entries of each node. A node with 0 entries is down.
@@ -14,14 +14,14 @@ fn net_with_leader(entries: &[u64]) -> TestNetwork {
     net
 }
 
-fn submit_writes(count: u64) -> Event {
+fn submit_writes(count: u64) -> ReplicaEvent {
     let write = |request_id| Submission {
         ticket: RequestId::new(request_id),
         body: b"a".as_slice().into(),
         deadline: Instant::from_micros(u64::MAX),
         grows: false,
     };
-    Event::Submit((1..=count).map(write).collect())
+    ReplicaEvent::Submit((1..=count).map(write).collect())
 }
 
 /// Asks `from` to transfer its leadership to `to`. Returns the next leader, and the duration of the

@@ -8,8 +8,8 @@ use zabkeeper_core::types::{
 };
 use zabkeeper_core::zab::{
     Action, Actions, Candidate, Config, Entry, EntryBody, EpochPromise, Event, HaltReason,
-    Identity, JoinInfo, JournalState, LogBase, Member, Membership, Message, Node, Note, PeerState,
-    Position, Record, RecordedToken, RecoveredState, Rejection, ReplayStamp, Vote,
+    Identity, JoinInfo, JournalState, LogBase, Member, Membership, Message, Node, NodeEvent, Note,
+    PeerState, Position, Record, RecordedToken, RecoveredState, Rejection, ReplayStamp, Vote,
 };
 
 /// The default time from sending a packet to its delivery, in microseconds.
@@ -305,7 +305,7 @@ impl TestNetwork {
         }
     }
 
-    pub(crate) fn handle_event(&mut self, id: u32, event: Event) {
+    pub(crate) fn handle_event(&mut self, id: u32, event: impl Into<NodeEvent>) {
         let now = self.clock();
         if let Some(node) = self.nodes.get_mut(&id) {
             let mut out = Actions::new();

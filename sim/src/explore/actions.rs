@@ -7,16 +7,16 @@ use crate::violation::{CheckResult, Violation};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use zabkeeper_core::types::{ConnId, NodeId, Txid};
-use zabkeeper_core::zab::{Action, Event, HaltReason, Message, Position, Upcall};
+use zabkeeper_core::zab::{Action, HaltReason, Message, NodeEvent, Position, Upcall};
 
 impl World {
     pub(super) fn handle_event(
         &mut self,
         index: u8,
-        event: Event,
+        event: impl Into<NodeEvent>,
         cache: &TransitionCache,
     ) -> CheckResult {
-        self.handle_input(index, &MachineInput::Event(Box::new(event)), cache)
+        self.handle_input(index, &MachineInput::Event(Box::new(event.into())), cache)
     }
 
     /// Gives an input to a machine. Then checks the resulting actions, and carries them out.

@@ -11,7 +11,7 @@ use crate::panics::catch_as_violation;
 use crate::violation::{CheckResult, Violation};
 use std::fmt::Debug;
 use zabkeeper_core::types::{ConnId, Instant, NodeId, RequestId};
-use zabkeeper_core::zab::{Event, Message, Node, RoleStatus, Submission, Vote};
+use zabkeeper_core::zab::{Event, Message, Node, ReplicaEvent, RoleStatus, Submission, Vote};
 
 /// Step of the search. Nodes are numbered from 0.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -318,7 +318,7 @@ impl World {
             deadline: Instant::from_micros(u64::MAX),
             grows: false,
         };
-        self.handle_event(index, Event::Submit(vec![submission]), cache)
+        self.handle_event(index, ReplicaEvent::Submit(vec![submission]), cache)
     }
 
     fn crash(&mut self, index: u8, flushed: u8, cache: &TransitionCache) -> CheckResult {

@@ -13,13 +13,13 @@ use std::sync::{Arc, Mutex};
 use zabkeeper_core::mutants::{self, Mutant};
 use zabkeeper_core::types::{Epoch, Instant, Now, Txid, WallTime, WriteId};
 use zabkeeper_core::zab::{
-    Action, Actions, Event, JournalState, Message, Node, PeerState, Position, Vote,
+    Action, Actions, Event, JournalState, Message, Node, NodeEvent, PeerState, Position, Vote,
 };
 
 /// Input of a machine.
 #[derive(Clone, Hash, Debug)]
 pub(super) enum MachineInput {
-    Event(Box<Event>),
+    Event(Box<NodeEvent>),
     /// All timeouts of the node expire.
     ExpireTimeouts,
     /// The disk completes the given number of writes.
@@ -93,7 +93,7 @@ impl TransitionCache {
 impl Machine {
     fn handle_input(mut self, input: &MachineInput) -> Result<Transition, Violation> {
         match input {
-            MachineInput::Event(event) => self.handle_event(FROZEN_NOW, Event::clone(event), 0),
+            MachineInput::Event(event) => self.handle_event(FROZEN_NOW, NodeEvent::clone(event), 0),
             MachineInput::ExpireTimeouts => {
                 self.handle_event(FROZEN_NOW.after(BEYOND_ALL_TIMEOUTS), Event::Tick, 0)
             }
@@ -137,7 +137,7 @@ impl Machine {
     fn handle_event(
         mut self,
         now: Instant,
-        event: Event,
+        event: impl Into<NodeEvent>,
         completed_writes: u64,
     ) -> Result<Transition, Violation> {
         let mut output = Actions::new();

@@ -3,7 +3,7 @@
 
 use crate::types::{Instant, RefuseReason, RequestId, Revision};
 use crate::zab::context::Context;
-use crate::zab::event::{Actions, Event, Submission, Upcall};
+use crate::zab::event::{Actions, NodeEvent, ReplicaEvent, Submission, Upcall};
 use alloc::vec::Vec;
 
 /// Queues client writes, but refuses those that exceed a limit. `is_unavailable` is true if the
@@ -84,13 +84,16 @@ pub(super) fn admit_local_reads(cx: &mut Context<'_>, reads: Vec<(RequestId, Ins
 }
 
 /// Refuses all client requests that `event` contains, because the node has halted.
-pub(super) fn refuse_all(event: Event, out: &mut Actions) {
+pub(super) fn refuse_all(event: NodeEvent, out: &mut Actions) {
+    let NodeEvent::Replica(event) = event else { return };
     let request_ids: Vec<RequestId> = match event {
-        Event::Submit(requests) => {
+        ReplicaEvent::Submit(requests) => {
             requests.into_iter().map(|submission| submission.ticket).collect()
         }
-        Event::Read(requests) => requests.into_iter().map(|(request_id, _)| request_id).collect(),
-        Event::Await(requests) => {
+        ReplicaEvent::Read(requests) => {
+            requests.into_iter().map(|(request_id, _)| request_id).collect()
+        }
+        ReplicaEvent::Await(requests) => {
             requests.into_iter().map(|(request_id, _, _)| request_id).collect()
         }
         _ => return,

@@ -15,7 +15,7 @@ use crate::types::{Epoch, Instant, Now, WallTime};
 use crate::zab::config::Config;
 use crate::zab::context::{Context, Transition};
 use crate::zab::error::{HaltReason, RestoreError};
-use crate::zab::event::{Actions, Event};
+use crate::zab::event::{Actions, Event, NodeEvent};
 use crate::zab::history::entry::Entry;
 use crate::zab::history::log::Log;
 use crate::zab::history::record::RecoveredState;
@@ -72,7 +72,11 @@ impl Node {
     }
 
     /// Handles one event, and appends the resulting actions to `out`.
-    pub fn handle(&mut self, now: Now, event: Event, out: &mut Actions) {
+    pub fn handle(&mut self, now: Now, event: impl Into<NodeEvent>, out: &mut Actions) {
+        self.step(now, event.into(), out);
+    }
+
+    fn step(&mut self, now: Now, event: NodeEvent, out: &mut Actions) {
         let now = self.advance_clock(now);
         if matches!(self.role, Role::Halted) {
             return admission::refuse_all(event, out);

@@ -60,7 +60,7 @@ impl TestNetwork {
     }
 
     fn propose_at(&mut self, leader: u32) {
-        self.handle_event(leader, Event::Propose(vec![b"x".as_slice().into()]));
+        self.handle_event(leader, ReplicaEvent::Propose(vec![b"x".as_slice().into()]));
     }
 
     /// A deposed leader may not have noticed its successor yet.

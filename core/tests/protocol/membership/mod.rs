@@ -14,7 +14,7 @@ use zabkeeper_core::types::{
 use zabkeeper_core::zab::{
     Addresses, AdminRequest, ChangeError, ChangeRequest, ChangeStage, ChangeStatus, ChangeStep,
     Event, HaltReason, JournalState, LogBase, Member, MemberKind, Membership, Message, Position,
-    Submission, TargetRole,
+    ReplicaEvent, Submission, TargetRole,
 };
 
 fn addresses(id: u32) -> Addresses {
@@ -114,7 +114,7 @@ impl TestCluster {
             deadline: Instant::from_micros(u64::MAX),
             grows: false,
         };
-        self.net.handle_event(self.leader(), Event::Submit(vec![write]));
+        self.net.handle_event(self.leader(), ReplicaEvent::Submit(vec![write]));
     }
 
     fn assert_commits_write(&mut self) {
@@ -379,7 +379,7 @@ fn steady_reads_do_not_delay_a_change() {
     cluster.begin_change(vec![remove_step(removed)]);
     for request_id in 0..500 {
         let read = vec![(RequestId::new(1_000 + request_id), Instant::from_micros(u64::MAX))];
-        cluster.net.handle_event(cluster.leader(), Event::Read(read));
+        cluster.net.handle_event(cluster.leader(), ReplicaEvent::Read(read));
         cluster.net.advance(MICROS_PER_SECOND / 50);
     }
     assert!(!cluster.is_changing(), "{:?}", change_status(&cluster.net, cluster.leader()));

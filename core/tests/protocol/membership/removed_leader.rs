@@ -3,7 +3,7 @@
 
 use super::{TestCluster, remove_step};
 use crate::network::{MICROS_PER_SECOND, n};
-use zabkeeper_core::zab::{AdminRequest, ChangeStep, Event, Note, TargetRole};
+use zabkeeper_core::zab::{AdminRequest, ChangeStep, Note, ReplicaEvent, TargetRole};
 
 /// Lets the leader propose a command every 100 ms, as it does while keys expire, until `is_done`
 /// returns true. Returns the elapsed time in milliseconds.
@@ -16,7 +16,7 @@ fn propose_until(cluster: &mut TestCluster, is_done: impl Fn(&TestCluster) -> bo
             "no progress: {:?}",
             cluster.net.recent_notes()
         );
-        cluster.net.handle_event(leader, Event::Propose(vec![b"expire".as_slice().into()]));
+        cluster.net.handle_event(leader, ReplicaEvent::Propose(vec![b"expire".as_slice().into()]));
         cluster.net.advance(MICROS_PER_SECOND / 10);
     }
     (cluster.net.now_micros - started_at) / 1000

@@ -4,7 +4,7 @@ use super::{TestCluster, add_step, addresses, remove_step};
 use crate::network::{ConnectFault, LATENCY_MICROS, MICROS_PER_SECOND, n};
 use zabkeeper_core::types::Incarnation;
 use zabkeeper_core::zab::{
-    Addresses, AdminRequest, ChangeStep, Event, MemberKind, Note, TargetRole,
+    Addresses, AdminRequest, ChangeStep, MemberKind, Note, ReplicaEvent, TargetRole,
 };
 
 impl TestCluster {
@@ -166,7 +166,7 @@ fn a_node_learns_of_a_voter_that_the_pending_membership_removes() {
     }
     cluster.net.kill(3);
     cluster.net.advance(LATENCY_MICROS * 10);
-    cluster.net.handle_event(4, Event::Propose(vec![b"only n4 has this".as_slice().into()]));
+    cluster.net.handle_event(4, ReplicaEvent::Propose(vec![b"only n4 has this".as_slice().into()]));
     cluster.net.conns.clear();
     cluster.net.advance(5 * MICROS_PER_SECOND);
     // n1 knows neither n4 nor n5. n4 has the longest log, and is not in the newest membership.

@@ -2,8 +2,8 @@
 
 use super::*;
 
-fn commands(count: u64) -> Event {
-    Event::Propose((0..count).map(|_| b"x".as_slice().into()).collect())
+fn commands(count: u64) -> ReplicaEvent {
+    ReplicaEvent::Propose((0..count).map(|_| b"x".as_slice().into()).collect())
 }
 
 /// Acknowledges an entry, and returns the COMMIT messages that follow, with their receivers.
@@ -56,6 +56,6 @@ fn leader_proposes_nothing_before_it_is_established() {
     let last = harness.node.log().last();
     harness.receive(CONN1, Message::EpochAck(epoch_ack(last)));
     harness.handle_event(commands(1));
-    harness.handle_event(Event::Submit(vec![submission(1)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(1)]));
     assert_eq!(harness.node.log().last(), last);
 }

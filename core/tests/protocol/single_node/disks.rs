@@ -46,7 +46,7 @@ fn log_retention_limit_scales_with_state_size() {
 fn a_leader_whose_disk_stalls_steps_down() {
     let mut harness = NodeHarness::established_leader();
     harness.defer_writes = true;
-    harness.handle_event(Event::Submit(vec![submission(1)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(1)]));
     for _ in 0..70 {
         harness.answer_ping();
         harness.advance(Micros::millis(100));
@@ -64,15 +64,15 @@ fn only_requests_that_wait_until_they_are_cancelled_outlast_a_stalled_disk() {
     let until_cancelled = Instant::from_micros(u64::MAX - 1);
     let submit = |harness: &mut NodeHarness, first_id: u64| {
         let waiting = Submission { deadline: until_cancelled, ..submission(first_id) };
-        harness.handle_event(Event::Submit(vec![waiting, submission(first_id + 1)]));
-        harness.handle_event(Event::Read(vec![
+        harness.handle_event(ReplicaEvent::Submit(vec![waiting, submission(first_id + 1)]));
+        harness.handle_event(ReplicaEvent::Read(vec![
             (RequestId::new(first_id + 2), until_cancelled),
             (RequestId::new(first_id + 3), Instant::from_micros(u64::MAX)),
         ]));
     };
     let mut harness = NodeHarness::established_leader();
     harness.defer_writes = true;
-    harness.handle_event(Event::Submit(vec![submission(1)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(1)]));
     for _ in 0..49 {
         harness.answer_ping();
         harness.advance(Micros::millis(100));
@@ -93,7 +93,7 @@ fn only_requests_that_wait_until_they_are_cancelled_outlast_a_stalled_disk() {
 fn process_suspension_is_not_counted_as_disk_stall() {
     let mut harness = NodeHarness::established_leader();
     harness.defer_writes = true;
-    harness.handle_event(Event::Submit(vec![submission(1)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(1)]));
     let written = last_write_id(&harness.actions);
     harness.advance(Micros::millis(200));
     // The process is suspended for a minute. When it resumes, all followers seem to have been
@@ -114,7 +114,7 @@ fn process_suspension_is_not_counted_as_disk_stall() {
 fn expired_requests_do_not_hide_a_stuck_disk() {
     let mut harness = NodeHarness::established_leader();
     harness.defer_writes = true;
-    harness.handle_event(Event::Submit(vec![submission(1)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(1)]));
     for millis in 0..6_000 {
         harness.now_micros += 1_000;
         if harness.role() == RoleStatus::Looking {
@@ -122,7 +122,7 @@ fn expired_requests_do_not_hide_a_stuck_disk() {
         }
         // This read expires immediately. Expired requests must not hide that the disk hangs.
         let now = harness.now_micros;
-        harness.handle_event(Event::Read(vec![(
+        harness.handle_event(ReplicaEvent::Read(vec![(
             RequestId::new(1_000 + millis),
             Instant::from_micros(now),
         )]));
@@ -140,7 +140,7 @@ fn a_stuck_state_store_halts_the_node_at_the_log_limit() {
     config.limits.retain_bytes = 300;
     config.limits.checkpoint_bytes = Some(300);
     let mut harness = NodeHarness::established_leader_with(config);
-    let submit = |request_id| Event::Submit(vec![submission(request_id)]);
+    let submit = |request_id| ReplicaEvent::Submit(vec![submission(request_id)]);
     // The first writes start a checkpoint. It never completes, because the state store is stuck.
     for request_id in 1..20 {
         harness.handle_event(submit(request_id));

@@ -40,11 +40,14 @@ fn acknowledging_leader() -> NodeHarness {
 }
 
 fn propose(harness: &mut NodeHarness) {
-    harness.handle_event(Event::Propose(vec![b"x".as_slice().into()]));
+    harness.handle_event(ReplicaEvent::Propose(vec![b"x".as_slice().into()]));
 }
 
 fn read(harness: &mut NodeHarness, id: u64) {
-    harness.handle_event(Event::Read(vec![(RequestId::new(id), Instant::from_micros(u64::MAX))]));
+    harness.handle_event(ReplicaEvent::Read(vec![(
+        RequestId::new(id),
+        Instant::from_micros(u64::MAX),
+    )]));
 }
 
 fn is_readable(harness: &NodeHarness, id: u64) -> bool {

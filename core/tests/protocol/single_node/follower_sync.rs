@@ -284,7 +284,7 @@ fn leader_sending_snapshot() -> (NodeHarness, Position) {
     config.limits.retain_entries = 2;
     let mut harness = NodeHarness::established_leader_with(config);
     for request_id in 1..9 {
-        harness.handle_event(Event::Submit(vec![submission(request_id)]));
+        harness.handle_event(ReplicaEvent::Submit(vec![submission(request_id)]));
         let upto = harness.node.log().last().txid;
         harness.receive(CONN1, Message::Ack { epoch: e(2), upto });
     }
@@ -292,7 +292,11 @@ fn leader_sending_snapshot() -> (NodeHarness, Position) {
     harness.take_actions();
     connect_follower(&mut harness, CONN2, None);
     assert_eq!(harness.upcalls.last(), Some(&Upcall::OpenSnapshot(CONN2)));
-    harness.handle_event(Event::SnapshotOpened { conn: CONN2, digest: Digest::new(9), bytes: 0 });
+    harness.handle_event(ReplicaEvent::SnapshotOpened {
+        conn: CONN2,
+        digest: Digest::new(9),
+        bytes: 0,
+    });
     (harness, at)
 }
 
@@ -307,7 +311,7 @@ fn connect_follower(harness: &mut NodeHarness, conn: ConnId, staged: Option<Snap
 #[test]
 fn leader_resumes_snapshot_at_follower_offset() {
     let (mut harness, at) = leader_sending_snapshot();
-    harness.handle_event(Event::SnapshotRead {
+    harness.handle_event(ReplicaEvent::SnapshotRead {
         conn: CONN2,
         items: snapshot_items(10, 20_000),
         last: false,
@@ -335,7 +339,7 @@ fn chunk_read_after_disconnect_is_sent_on_reconnect() {
     let (mut harness, at) = leader_sending_snapshot();
     harness.handle_event(Event::Closed(CONN2));
     harness.take_actions();
-    harness.handle_event(Event::SnapshotRead {
+    harness.handle_event(ReplicaEvent::SnapshotRead {
         conn: CONN2,
         items: snapshot_items(1, 20_000),
         last: false,
@@ -358,7 +362,7 @@ fn chunk_read_after_disconnect_is_sent_on_reconnect() {
         Some(SnapshotResumePoint { at, received: 0, whole: false }),
     );
     let sent = harness.sent_chunks().len();
-    harness.handle_event(Event::SnapshotRead {
+    harness.handle_event(ReplicaEvent::SnapshotRead {
         conn: CONN2,
         items: snapshot_items(10, 20_000),
         last: true,
@@ -417,7 +421,7 @@ fn a_complete_snapshot_of_another_leader_is_not_sent_again() {
 #[test]
 fn chunks_shrink_after_short_lived_connections() {
     let (mut harness, at) = leader_sending_snapshot();
-    harness.handle_event(Event::SnapshotRead {
+    harness.handle_event(ReplicaEvent::SnapshotRead {
         conn: CONN2,
         items: snapshot_items(10, 30_000),
         last: false,
@@ -462,7 +466,7 @@ fn leader_with_evicted_log() -> (NodeHarness, Vec<Entry>) {
     let mut harness = NodeHarness::established_leader_with(config);
     let mut all_entries = initial_history(1).1;
     for request_id in 1..20 {
-        harness.handle_event(Event::Submit(vec![submission(request_id)]));
+        harness.handle_event(ReplicaEvent::Submit(vec![submission(request_id)]));
         let upto = harness.node.log().last().txid;
         harness.receive(CONN1, Message::Ack { epoch: e(2), upto });
         let known = all_entries.last().unwrap().txid;
@@ -588,7 +592,7 @@ fn log_is_retained_while_snapshot_transfer_progresses() {
         let mut harness = NodeHarness::established_leader_with(config);
         harness.node.set_state_bytes(1 << 20);
         let write = |harness: &mut NodeHarness, request_id| {
-            harness.handle_event(Event::Submit(vec![submission(request_id)]));
+            harness.handle_event(ReplicaEvent::Submit(vec![submission(request_id)]));
             let upto = harness.node.log().last().txid;
             harness.receive(CONN1, Message::Ack { epoch: e(2), upto });
             if let Some(Upcall::Checkpoint(at)) = harness.upcalls.last() {
@@ -599,7 +603,7 @@ fn log_is_retained_while_snapshot_transfer_progresses() {
         (1..9).for_each(|request_id| write(&mut harness, request_id));
         let at = harness.node.status().applied;
         connect_follower(&mut harness, CONN2, None);
-        harness.handle_event(Event::SnapshotOpened {
+        harness.handle_event(ReplicaEvent::SnapshotOpened {
             conn: CONN2,
             digest: Digest::new(9),
             bytes: 0,
@@ -607,7 +611,7 @@ fn log_is_retained_while_snapshot_transfer_progresses() {
         let mut acked = 0;
         while acked < transferred_bytes {
             harness.take_actions();
-            harness.handle_event(Event::SnapshotRead {
+            harness.handle_event(ReplicaEvent::SnapshotRead {
                 conn: CONN2,
                 items: snapshot_items(1, 50_000),
                 last: false,
@@ -662,8 +666,11 @@ fn snapshot_chunks_grow_with_follower_throughput() {
     let (mut harness, _) = leader_sending_snapshot();
     let mut longest = 0;
     for _ in 0..40 {
-        let read =
-            Event::SnapshotRead { conn: CONN2, items: snapshot_items(20, 20_000), last: false };
+        let read = ReplicaEvent::SnapshotRead {
+            conn: CONN2,
+            items: snapshot_items(20, 20_000),
+            last: false,
+        };
         harness.handle_event(read);
         let Some((from, length)) = harness.sent_chunks().last().copied() else { continue };
         longest = length;
@@ -705,7 +712,7 @@ fn partial_message_resets_leader_timeout() {
 fn a_follower_without_progress_is_dropped_despite_its_pings() {
     for (makes_progress, stays_connected) in [(true, true), (false, false)] {
         let (mut harness, _) = leader_sending_snapshot();
-        harness.handle_event(Event::SnapshotRead {
+        harness.handle_event(ReplicaEvent::SnapshotRead {
             conn: CONN2,
             items: snapshot_items(10, 20_000),
             last: false,
@@ -726,7 +733,7 @@ fn a_follower_without_progress_is_dropped_despite_its_pings() {
 fn writes_that_the_leader_has_not_logged_are_forwarded_again_after_a_sync() {
     let mut harness = syncing_follower();
     harness.finish_sync(CONN1);
-    harness.handle_event(Event::Submit(vec![submission(1), submission(2)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(1), submission(2)]));
     harness.handle_event(Event::Closed(CONN1));
     harness.advance(Micros::millis(100));
     harness.take_actions();

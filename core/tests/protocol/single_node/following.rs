@@ -140,8 +140,10 @@ fn follower_with_expired_write() -> (NodeHarness, RequestOrigin) {
     harness.receive(CONN1, Message::NewLeader { epoch: e(2), end });
     harness.receive(CONN1, Message::UpToDate { epoch: e(2), commit: end.txid, full: false });
     let deadline = Instant::from_micros(harness.now_micros + 100_000);
-    harness
-        .handle_event(Event::Submit(vec![Submission { deadline, ..submission(1) }, submission(2)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![
+        Submission { deadline, ..submission(1) },
+        submission(2),
+    ]));
     let origin = harness.take_actions().into_iter().find_map(|action| match action {
         Action::Send { msg: Message::Forward { requests }, .. } => Some(requests[0].origin),
         _ => None,

@@ -134,7 +134,7 @@ fn throttled_follower_gets_no_commit_beyond_sent_entries() {
     let last = harness.node.log().last();
     // Node 2 acknowledges every entry, but node 1 acknowledges none.
     for request_id in 1..6 {
-        harness.handle_event(Event::Submit(vec![submission(request_id)]));
+        harness.handle_event(ReplicaEvent::Submit(vec![submission(request_id)]));
         let upto = harness.node.log().last().txid;
         harness.receive(CONN1, Message::Ack { epoch: e(2), upto });
     }
@@ -203,7 +203,7 @@ fn batch_is_truncated_when_txid_counter_is_exhausted() {
     let mut config = Config::new(n(3));
     config.limits.counter_max = 5;
     let mut harness = NodeHarness::established_leader_with(config);
-    harness.handle_event(Event::Submit((1..9).map(submission).collect()));
+    harness.handle_event(ReplicaEvent::Submit((1..9).map(submission).collect()));
     assert_eq!(harness.node.log().last().txid, t(2, 5));
     assert_eq!(harness.role(), RoleStatus::Looking);
 }
@@ -213,7 +213,7 @@ fn writes_that_arrive_during_a_flush_share_a_proposal() {
     let mut harness = NodeHarness::established_leader();
     harness.defer_writes = true;
     for request_id in 1..5 {
-        harness.handle_event(Event::Submit(vec![submission(request_id)]));
+        harness.handle_event(ReplicaEvent::Submit(vec![submission(request_id)]));
     }
     assert_eq!(harness.node.log().last().txid, t(2, 1), "only the first was proposed");
     harness.defer_writes = false;
@@ -226,7 +226,7 @@ fn writes_do_not_wait_for_a_leader_whose_disk_is_slower_than_the_quorum() {
     let mut harness = NodeHarness::leader_with_two_followers(Config::new(n(3)));
     harness.defer_writes = true;
     for request_id in 1..4 {
-        harness.handle_event(Event::Submit(vec![submission(request_id)]));
+        harness.handle_event(ReplicaEvent::Submit(vec![submission(request_id)]));
         let upto = harness.node.log().last().txid;
         for conn in [CONN1, CONN2] {
             harness.receive(conn, Message::Ack { epoch: e(2), upto });
@@ -242,7 +242,10 @@ fn large_batch_is_proposed_without_waiting_for_flush() {
     harness.defer_writes = true;
     for request_id in 1..4 {
         let body = vec![b'a'; 2_500].into();
-        harness.handle_event(Event::Submit(vec![Submission { body, ..submission(request_id) }]));
+        harness.handle_event(ReplicaEvent::Submit(vec![Submission {
+            body,
+            ..submission(request_id)
+        }]));
     }
     assert_eq!(proposal_sizes(&harness), [1, 2]);
 }
@@ -251,10 +254,10 @@ fn large_batch_is_proposed_without_waiting_for_flush() {
 fn writes_do_not_wait_for_the_flush_of_the_applications_own_commands() {
     let mut harness = NodeHarness::established_leader();
     harness.defer_writes = true;
-    harness.handle_event(Event::Submit(vec![submission(1)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(1)]));
     let first = last_write_id(&harness.actions);
-    harness.handle_event(Event::Submit(vec![submission(2)]));
-    harness.handle_event(Event::Propose(vec![b"expire".as_slice().into()]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(2)]));
+    harness.handle_event(ReplicaEvent::Propose(vec![b"expire".as_slice().into()]));
     assert_eq!(harness.node.log().last().txid, t(2, 2), "the second write waits");
     harness.handle_event(Event::Persisted(first));
     assert_eq!(harness.node.log().last().txid, t(2, 3));
@@ -264,8 +267,8 @@ fn writes_do_not_wait_for_the_flush_of_the_applications_own_commands() {
 fn leadership_transfer_proposes_queued_writes_first() {
     let mut harness = NodeHarness::established_leader();
     harness.defer_writes = true;
-    harness.handle_event(Event::Submit(vec![submission(1)]));
-    harness.handle_event(Event::Submit(vec![submission(2)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(1)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(2)]));
     assert_eq!(harness.node.log().last().txid, t(2, 1), "the second write waits");
     harness.handle_event(Event::TransferLeadership(None));
     assert_eq!(harness.node.log().last().txid, t(2, 2));
@@ -275,7 +278,7 @@ fn leadership_transfer_proposes_queued_writes_first() {
 fn leader_transfer_is_not_sent_after_timeout() {
     for (is_late, expects_transfer) in [(false, true), (true, false)] {
         let mut harness = NodeHarness::established_leader();
-        harness.handle_event(Event::Submit(vec![submission(1)]));
+        harness.handle_event(ReplicaEvent::Submit(vec![submission(1)]));
         harness.handle_event(Event::TransferLeadership(None));
         if is_late {
             harness.now_micros += Config::new(n(2)).timeouts.sync.get();
@@ -307,7 +310,7 @@ fn proposal_cannot_be_acknowledged_before_the_history() {
     harness.handle_event(Event::Accepted(CONN2));
     harness.receive(CONN2, Message::FollowerInfo(follower_info(1)));
     harness.receive(CONN2, Message::EpochAck(epoch_ack(harness.node.log().last())));
-    harness.handle_event(Event::Submit(vec![submission(1)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(1)]));
     harness.receive(CONN2, Message::Ack { epoch: e(2), upto: t(2, 1) });
     let why = CloseReason::Fault(PeerFault::Beyond(t(2, 1)));
     assert!(harness.actions.contains(&Action::Close { conn: CONN2, why }));
@@ -318,7 +321,7 @@ fn proposal_cannot_be_acknowledged_before_the_history() {
 fn forwarded_write_that_arrives_during_a_flush_is_proposed_after_it() {
     let mut harness = NodeHarness::established_leader();
     harness.defer_writes = true;
-    harness.handle_event(Event::Submit(vec![submission(1)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(1)]));
     let origin = RequestOrigin { boot: 2, seq: 1 };
     let requests = vec![ForwardedWrite { origin, body: submission(2).body }];
     harness.receive(CONN1, Message::Forward { requests });
@@ -382,7 +385,7 @@ fn a_large_forwarded_write_leaves_room_for_the_leaders_clients() {
     report_room(&mut harness, 0);
     forward_write(&mut harness, 1, 1_000);
     forward_write(&mut harness, 2, 1_000);
-    harness.handle_event(Event::Submit(vec![submission(1)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(1)]));
     report_room(&mut harness, 100);
     harness.advance(Micros::millis(100));
     let is_forwarded = |entry: &Entry| entry.size() >= 1_000;
@@ -394,7 +397,7 @@ fn a_large_forwarded_write_leaves_room_for_the_leaders_clients() {
 fn queued_writes_of_a_closed_connection_are_not_proposed() {
     let mut harness = NodeHarness::leader_with_two_followers(Config::new(n(3)));
     harness.defer_writes = true;
-    harness.handle_event(Event::Submit(vec![submission(1)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(1)]));
     let [dropped, kept] = [1, 2].map(|boot| RequestOrigin { boot, seq: 1 });
     for (conn, origin) in [(CONN1, dropped), (CONN2, kept)] {
         let requests = vec![ForwardedWrite { origin, body: submission(2).body }];
@@ -414,7 +417,7 @@ fn memory_keeps_exactly_the_entries_that_a_slow_follower_needs() {
     let mut harness = NodeHarness::leader_with_two_followers(config);
     // Node 1 acknowledges nothing, so it receives only the first entry.
     for request_id in 1..9 {
-        harness.handle_event(Event::Submit(vec![submission(request_id)]));
+        harness.handle_event(ReplicaEvent::Submit(vec![submission(request_id)]));
         harness.receive(CONN1, Message::Ack { epoch: e(2), upto: t(2, request_id) });
     }
     assert_eq!(harness.node.applied().txid, t(2, 8));

@@ -10,9 +10,9 @@ use zabkeeper_core::types::{
 use zabkeeper_core::zab::{
     Action, Actions, BootTokens, Candidate, CloseReason, Config, Entry, EntryBody, EpochAck,
     EpochPromise, Event, FollowerInfo, HaltReason, Identity, LeaveReason, LogBase, Member,
-    MemberKind, Membership, Message, Node, Note, PeerFault, PeerState, Position, RecordedToken,
-    RecoveredState, Rejection, ReplayStamp, RoleStatus, SUPPORTED_VERSIONS, SnapshotHeader,
-    Submission, Upcall, Vote,
+    MemberKind, Membership, Message, Node, NodeEvent, Note, PeerFault, PeerState, Position,
+    RecordedToken, RecoveredState, Rejection, ReplayStamp, ReplicaEvent, RoleStatus,
+    SUPPORTED_VERSIONS, SnapshotHeader, Submission, Upcall, Vote,
 };
 
 mod broadcast;
@@ -106,7 +106,7 @@ impl NodeHarness {
         harness
     }
 
-    fn handle_event(&mut self, event: Event) {
+    fn handle_event(&mut self, event: impl Into<NodeEvent>) {
         let mut out = Actions::new();
         self.node.handle(clock_at(self.now_micros), event, &mut out);
         self.node.assert_invariants();
@@ -155,7 +155,10 @@ impl NodeHarness {
     }
 
     fn finish_verification(&mut self, is_valid: bool) {
-        self.handle_event(Event::SnapshotVerified { stage: self.last_stage_id(), good: is_valid });
+        self.handle_event(ReplicaEvent::SnapshotVerified {
+            stage: self.last_stage_id(),
+            good: is_valid,
+        });
     }
 
     fn receive(&mut self, conn: ConnId, msg: Message) {

@@ -9,7 +9,7 @@ fn expired_reads_do_not_leak_memory() {
     let before = size(&harness);
     for request_id in 0..1000 {
         let soon = Instant::from_micros(harness.now_micros + 1);
-        harness.handle_event(Event::Await(vec![(
+        harness.handle_event(ReplicaEvent::Await(vec![(
             RequestId::new(request_id),
             soon,
             Revision::new(request_id + 1),
@@ -33,11 +33,11 @@ fn reads_of_future_revisions_have_lower_limit_and_timeout() {
     // Reads that wait for a future revision may only use a sixteenth of the limit for waiting
     // requests. They also expire earlier than other requests.
     let future_revision = Revision::new(99);
-    harness.handle_event(Event::Await(
+    harness.handle_event(ReplicaEvent::Await(
         (10..30).map(|it| (RequestId::new(it), never, future_revision)).collect(),
     ));
     assert_eq!(refusals(&harness, RefuseReason::Busy), 16);
-    harness.handle_event(Event::Submit(vec![submission(40)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(40)]));
     assert_eq!(refusals(&harness, RefuseReason::Busy), 16, "other requests are not refused");
     harness.advance(Micros::new(hold_timeout.get() + 1));
     assert_eq!(refusals(&harness, RefuseReason::NoLeader), 4);
@@ -48,7 +48,7 @@ fn a_read_is_answered_when_a_snapshot_has_its_revision() {
     let mut harness = syncing_follower();
     let request_id = RequestId::new(5);
     let never = Instant::from_micros(u64::MAX);
-    harness.handle_event(Event::Await(vec![(request_id, never, Revision::new(5))]));
+    harness.handle_event(ReplicaEvent::Await(vec![(request_id, never, Revision::new(5))]));
     harness.receive(CONN1, snapshot_message(2, 5));
     harness.receive(CONN1, snapshot_chunk(0, b"", true));
     harness.finish_verification(true);
@@ -64,7 +64,7 @@ fn reads_do_not_wait_for_entries_proposed_by_the_app() {
         Message::Pong { epoch: e(2), nonce: 0, room: Some(0), full: false, activated: Txid::ZERO },
     );
     harness.take_actions();
-    harness.handle_event(Event::Propose(vec![b"x".as_slice().into()]));
+    harness.handle_event(ReplicaEvent::Propose(vec![b"x".as_slice().into()]));
     let committed = harness.node.status().committed;
     assert!(harness.node.log().last().txid > committed);
     assert!(!harness.has_sent(|msg| matches!(msg, Message::Propose { .. })));
@@ -96,7 +96,7 @@ fn follower_resends_read_index_to_new_leader() {
     };
     follow(&mut harness, 2, 2, CONN1);
     let request_id = RequestId::new(1);
-    harness.handle_event(Event::Read(vec![(request_id, Instant::from_micros(u64::MAX))]));
+    harness.handle_event(ReplicaEvent::Read(vec![(request_id, Instant::from_micros(u64::MAX))]));
     harness.receive(CONN1, Message::ReadIndexAck { id: 1, index: lost_txid });
     harness.handle_event(Event::Closed(CONN1));
     harness.take_actions();

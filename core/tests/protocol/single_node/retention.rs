@@ -21,7 +21,7 @@ fn leader_after_writes(state_bytes: usize, acknowledging: &[ConnId]) -> NodeHarn
     harness.defer_log_reads = true;
     for request_id in 1..=(3 * CHECKPOINT_BYTES / COMMAND_BYTES) as u64 {
         let write = Submission { body: vec![0; COMMAND_BYTES].into(), ..submission(request_id) };
-        harness.handle_event(Event::Submit(vec![write]));
+        harness.handle_event(ReplicaEvent::Submit(vec![write]));
         let upto = t(2, request_id);
         for conn in acknowledging {
             harness.receive(*conn, Message::Ack { epoch: e(2), upto });

@@ -14,7 +14,7 @@ fn leader_with_held_disk(limits: Limits) -> NodeHarness {
 fn submit(harness: &mut NodeHarness, request_id: u64, bytes: usize) -> bool {
     let before = harness.node.log().last();
     let write = Submission { body: vec![0; bytes].into(), ..submission(request_id) };
-    harness.handle_event(Event::Submit(vec![write]));
+    harness.handle_event(ReplicaEvent::Submit(vec![write]));
     harness.node.log().last() != before
 }
 

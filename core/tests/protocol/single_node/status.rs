@@ -55,7 +55,7 @@ fn lag_counts_only_the_entries_that_a_follower_lacks() {
     let mut harness = NodeHarness::established_leader();
     let lag = |harness: &NodeHarness| harness.node.status().followers[0].lag;
     assert_eq!(lag(&harness), 0);
-    harness.handle_event(Event::Submit((1..=3).map(submission).collect()));
+    harness.handle_event(ReplicaEvent::Submit((1..=3).map(submission).collect()));
     assert_eq!(lag(&harness), 3);
     harness.receive(CONN1, Message::Ack { epoch: e(2), upto: t(2, 2) });
     assert_eq!(lag(&harness), 1);

@@ -10,7 +10,7 @@ fn timestamps_advance_at_half_speed_after_clock_jumps_back() {
         let wall = WallTime::from_millis(wall);
         let now = Now { at, wall };
         let mut out = Actions::new();
-        harness.node.handle(now, Event::Submit(vec![submission(millis)]), &mut out);
+        harness.node.handle(now, ReplicaEvent::Submit(vec![submission(millis)]), &mut out);
         harness.node.handle(now, Event::Persisted(last_write_id(&out.actions)), &mut out);
         harness.node.log().last().time.as_millis()
     };
@@ -71,7 +71,7 @@ fn timestamp_of_truncated_entry_is_discarded() {
         Message::NewLeaderAck { epoch: e(5), end: last.txid, full: false },
     );
     assert_eq!(harness.role(), RoleStatus::Leading { established: true });
-    harness.handle_event(Event::Submit(vec![submission(1)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(1)]));
     assert_eq!(harness.node.log().last().txid.epoch(), e(5));
     assert!(
         harness.node.log().last().time.as_millis() < YEAR_MILLIS,

@@ -24,7 +24,7 @@ fn absent_voter_cannot_be_named_as_successor() {
 fn leader_neither_proposes_nor_asks_again_during_a_transfer() {
     let mut harness = NodeHarness::leader_with_two_followers(Config::new(n(3)));
     harness.handle_event(Event::TransferLeadership(Some(n(2))));
-    harness.handle_event(Event::Submit(vec![submission(1)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(1)]));
     assert_eq!(harness.node.log().last().txid, t(1, 2));
     harness.handle_event(Event::TransferLeadership(Some(n(1))));
     assert_eq!(successors(&harness), [n(2)]);
@@ -33,7 +33,7 @@ fn leader_neither_proposes_nor_asks_again_during_a_transfer() {
 #[test]
 fn leader_waits_briefly_for_a_lagging_follower() {
     let mut harness = NodeHarness::leader_with_two_followers(Config::new(n(3)));
-    harness.handle_event(Event::Submit(vec![submission(1)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(1)]));
     harness.receive(CONN1, Message::Ack { epoch: e(2), upto: t(2, 1) });
     harness.handle_event(Event::TransferLeadership(None));
     harness.advance(Micros::millis(90));
@@ -46,7 +46,7 @@ fn leader_waits_briefly_for_a_lagging_follower() {
 fn slow_disk_of_the_leader_delays_the_transfer_but_does_not_prevent_it() {
     let mut harness = NodeHarness::leader_with_two_followers(Config::new(n(3)));
     harness.defer_writes = true;
-    harness.handle_event(Event::Submit(vec![submission(1)]));
+    harness.handle_event(ReplicaEvent::Submit(vec![submission(1)]));
     for conn in [CONN1, CONN2] {
         harness.receive(conn, Message::Ack { epoch: e(2), upto: t(2, 1) });
     }

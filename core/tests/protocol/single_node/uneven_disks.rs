@@ -66,7 +66,7 @@ impl Leader {
             // The disk falls behind gradually, at half the speed of the writes, and so never hangs.
             self.own_flush = own_flush.min(self.own_flush + 1);
             if now % self.write_interval == 5 {
-                self.harness.handle_event(Event::Propose(vec![b"x".as_slice().into()]));
+                self.harness.handle_event(ReplicaEvent::Propose(vec![b"x".as_slice().into()]));
             }
             for event in self.events.remove(&now).unwrap_or_default() {
                 self.harness.handle_event(event);
