@@ -188,9 +188,7 @@ impl Query {
     pub(crate) fn session(&self) -> Option<SessionId> {
         match self.split_caller().1 {
             Self::Session(attachment) => Some(attachment.session),
-            Self::ZooKeeper(query) if query.attachment != Attachment::READ_ONLY => {
-                Some(query.attachment.session)
-            }
+            Self::ZooKeeper(query) => query.session(),
             _ => None,
         }
     }

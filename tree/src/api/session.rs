@@ -96,12 +96,6 @@ pub struct Attachment {
     pub since: Revision,
 }
 
-impl Attachment {
-    /// Stands in for the session of a ZooKeeper client in read-only mode. No session has this id.
-    pub(crate) const READ_ONLY: Self =
-        Self { session: SessionId::new(u64::MAX), since: Revision::ZERO };
-}
-
 /// Sequence number of a command, by which the ensemble recognizes duplicates.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct SessionSeq {

@@ -156,7 +156,7 @@ impl Application for Store {
 
     fn ordered_read(query: &Query) -> Option<Self::CommandId> {
         let (caller, Query::ZooKeeper(query)) = query.split_caller() else { return None };
-        Some((caller, query.attachment, query.after_sequence))
+        Some((caller, query.attachment?, query.after_sequence))
     }
 
     fn known_response(

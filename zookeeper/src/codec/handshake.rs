@@ -73,22 +73,16 @@ impl Handshake {
             session,
             secret: self.password,
             ids: ids.clone(),
+            accepts_read_only: config.allows_read_only && accepts_read_only == Some(true),
         };
-        if config.allows_read_only && accepts_read_only == Some(true) {
-            return Ok(ZkRequest::ConnectAcceptingReadOnly(connect));
-        }
         Ok(ZkRequest::Connect(connect))
     }
 
     pub(super) fn reply(&mut self, writer: &mut Writer<'_>, response: &ZkResponse) {
         let (timeout_millis, session_id, password) = match response {
-            ZkResponse::Connected(session) => {
+            ZkResponse::Connected { session, password } => {
                 self.session = Some(*session);
-                (self.timeout_millis, session.get(), *self.password.reveal())
-            }
-            ZkResponse::ConnectedWithPassword(session, password) => {
-                self.session = Some(*session);
-                (self.timeout_millis, session.get(), *password.reveal())
+                (self.timeout_millis, session.get(), *password.unwrap_or(self.password).reveal())
             }
             // A client that presents this id later learns that it must open a session.
             ZkResponse::ConnectedReadOnly => {

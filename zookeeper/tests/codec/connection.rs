@@ -52,7 +52,7 @@ impl Connection {
 
     pub(crate) fn with_session(mut self) -> Self {
         self.connect(&ConnectRequest::new(10_000));
-        self.encode(ZkResponse::Connected(SESSION));
+        self.encode(ZkResponse::Connected { session: SESSION, password: None });
         self
     }
 

@@ -28,7 +28,7 @@ fn handshake_reply_has_the_read_only_field_only_if_the_request_has_it() {
         connection.decode(&packet);
         assert_eq!(connection.codec.session(), None);
 
-        let output = connection.encode(ZkResponse::Connected(SESSION));
+        let output = connection.encode(ZkResponse::Connected { session: SESSION, password: None });
         assert_eq!(only_frame(&output).len(), reply_bytes);
         let expected = ConnectResponse {
             timeout_millis: 10_000,
@@ -54,7 +54,8 @@ fn read_only_flag_counts_only_if_the_server_has_that_mode() {
         let mut connection = Connection::accept(config, "10.0.0.1");
         let request =
             connection.connect(&ConnectRequest { read_only, ..ConnectRequest::new(9_000) });
-        assert_eq!(matches!(request, ZkRequest::ConnectAcceptingReadOnly(_)), is_accepted);
+        let ZkRequest::Connect(connect) = request else { panic!("{request:?}") };
+        assert_eq!(connect.accepts_read_only, is_accepted);
         if is_accepted {
             let output = connection.encode(ZkResponse::ConnectedReadOnly);
             let reply = ConnectResponse::decode(only_frame(&output)).unwrap();
@@ -94,7 +95,7 @@ fn resumed_session_keeps_its_password() {
 
     let mut connection = Connection::before_handshake();
     connection.connect(&request);
-    let output = connection.encode(ZkResponse::Connected(SESSION));
+    let output = connection.encode(ZkResponse::Connected { session: SESSION, password: None });
     assert_eq!(ConnectResponse::decode(only_frame(&output)), Ok(session));
 }
 

@@ -154,7 +154,7 @@ fn proof_is_useless_on_another_connection_of_the_same_session() {
     let mut resumed = Connection { codec };
     let password = NEW_PASSWORD.into();
     resumed.connect(&ConnectRequest { session_id: 17, password, ..ConnectRequest::new(10_000) });
-    resumed.encode(ZkResponse::Connected(SESSION));
+    resumed.encode(ZkResponse::Connected { session: SESSION, password: None });
     assert!(exchange(&mut resumed, proof.token()).starts_with("realm="));
     assert_eq!(expect_refusal(resumed, proof.token()), SaslFailure::WrongDirective("nonce"));
 }

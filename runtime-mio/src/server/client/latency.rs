@@ -40,12 +40,9 @@ pub(super) const fn result_counter<T>(timer: Timer, result: &RequestResult<T>) -
 pub(super) const fn timer_for(op: &Op) -> Timer {
     match op {
         Op::Write(_)
-        | Op::ZooKeeper(
-            ZkRequest::Write(_)
-            | ZkRequest::Connect(_)
-            | ZkRequest::ConnectAcceptingReadOnly(_)
-            | ZkRequest::CloseSession,
-        ) => Timer::ClientWrite,
+        | Op::ZooKeeper(ZkRequest::Write(_) | ZkRequest::Connect(_) | ZkRequest::CloseSession) => {
+            Timer::ClientWrite
+        }
         Op::Status | Op::Operator(_) | Op::Authenticate(_) | Op::SessionClients(_) => {
             Timer::ClientMonitoring
         }

@@ -7,7 +7,7 @@ use crate::api::path::Path;
 use crate::api::session::Attachment;
 use alloc::string::String;
 use alloc::vec::Vec;
-use zabkeeper_core::types::Revision;
+use zabkeeper_core::types::{Revision, SessionId};
 
 /// A read that keeps its place among the writes of its connection, and counts as a keepalive.
 ///
@@ -15,8 +15,8 @@ use zabkeeper_core::types::Revision;
 /// [`Response::Session`](crate::api::Response::Session).
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct ZkQuery {
-    /// The connection's session.
-    pub attachment: Attachment,
+    /// The connection's session. `None` if the connection is read-only.
+    pub attachment: Option<Attachment>,
     /// Sequence number of the session's last write before this read.
     pub after_sequence: u64,
     /// The ids whose permissions apply.
@@ -25,6 +25,12 @@ pub struct ZkQuery {
     pub max_reply_bytes: usize,
     /// What to read.
     pub read: ZkRead,
+}
+
+impl ZkQuery {
+    pub(crate) fn session(&self) -> Option<SessionId> {
+        self.attachment.map(|attachment| attachment.session)
+    }
 }
 
 /// A read. Each variant names its successful [`ZkResponse`](crate::api::ZkResponse).

@@ -17,7 +17,7 @@ use zabkeeper_core::types::{Revision, SessionId};
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ZkRequest {
-    /// The handshake: `Connected`, `ConnectedWithPassword`, or `Error(SessionExpired)` as the last
+    /// The handshake: `Connected`, `ConnectedReadOnly`, or `Error(SessionExpired)` as the last
     /// reply.
     Connect(ZkConnect),
     /// A four-letter word instead of the handshake: `Text`, as the last reply.
@@ -46,9 +46,6 @@ pub enum ZkRequest {
     /// Closes the connection but keeps its session, for example after an unknown opcode: `Empty`,
     /// as the last reply.
     Disconnect,
-    /// Like `Connect`, for a client that accepts a server in read-only mode. It can also get
-    /// `ConnectedReadOnly`.
-    ConnectAcceptingReadOnly(ZkConnect),
 }
 
 /// The handshake of a ZooKeeper client.
@@ -64,4 +61,6 @@ pub struct ZkConnect {
     pub secret: Secret,
     /// The ids with which the connection begins.
     pub ids: ZkIds,
+    /// True if the client accepts a server in read-only mode.
+    pub accepts_read_only: bool,
 }

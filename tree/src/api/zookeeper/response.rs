@@ -56,8 +56,13 @@ pub enum ZkResponse {
     Error(ZkError),
     /// The reply would exceed the limit of its query. The client gets [`ZkError::Marshalling`].
     TooLarge,
-    /// The handshake has opened or resumed this session.
-    Connected(SessionId),
+    /// The handshake has opened or resumed a session.
+    Connected {
+        /// The id of the session.
+        session: SessionId,
+        /// The session's password, if that is not the one in the request.
+        password: Option<Secret>,
+    },
     /// One result for each operation of a write, or the first failure.
     Written(Result<Vec<ZkOpResult>, ZkOpFailure>),
     /// The Stat of an existing node.
@@ -85,8 +90,6 @@ pub enum ZkResponse {
     Event(ZkEvent),
     /// The reply to a four-letter word.
     Text(Payload),
-    /// The handshake has opened this session with another password than the one in the request.
-    ConnectedWithPassword(SessionId, Secret),
     /// The handshake has opened a read-only connection, which has no session.
     ConnectedReadOnly,
 }

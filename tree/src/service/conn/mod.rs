@@ -434,7 +434,7 @@ impl Conn {
                 let is_overdue = match conn.stage {
                     ZkStage::Accepted(at) => now.since(at) > limits.stall_timeout,
                     ZkStage::Connecting => false,
-                    ZkStage::Established(_) => {
+                    ZkStage::Established(_) | ZkStage::ReadOnly => {
                         now.since(self.last_keepalive) > conn.session_timeout
                     }
                 };

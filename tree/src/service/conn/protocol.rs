@@ -45,7 +45,7 @@ impl Protocol {
     }
 
     pub(crate) const fn has_zookeeper_session(&self) -> bool {
-        matches!(self, Self::ZooKeeper(conn) if matches!(conn.stage, ZkStage::Established(_)))
+        matches!(self, Self::ZooKeeper(conn) if matches!(conn.stage, ZkStage::Established(_) | ZkStage::ReadOnly))
     }
 
     pub(crate) fn is_read_only(&self) -> bool {

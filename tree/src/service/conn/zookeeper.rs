@@ -15,8 +15,9 @@ pub(crate) enum ZkStage {
     Accepted(Instant),
     /// The command that opens or resumes the session is in progress.
     Connecting,
-    /// With [`Attachment::READ_ONLY`], the connection has no session.
     Established(Attachment),
+    /// The connection has no session, and can only read.
+    ReadOnly,
 }
 
 /// What the service must do when a request gets its result.
@@ -124,7 +125,7 @@ impl ZkConn {
     }
 
     pub(crate) fn is_read_only(&self) -> bool {
-        self.stage == ZkStage::Established(Attachment::READ_ONLY)
+        self.stage == ZkStage::ReadOnly
     }
 
     /// The interval in which a client pings. It gives up on a node after two such intervals.

@@ -27,6 +27,7 @@ fn handshake(last_zxid_seen: u64) -> ZkRequest {
         session: None,
         secret: Secret::new([1; 16]),
         ids: ZkIds::default(),
+        accepts_read_only: false,
     })
 }
 
@@ -81,7 +82,7 @@ impl ServiceHarness {
         let conn = self.accept_zookeeper();
         let requests = self.submit(conn, [handshake(0)]);
         self.deliver_result_to_all(&requests, &session_reply());
-        assert_eq!(self.packets(conn), ["Connected(s1)"]);
+        assert_eq!(self.packets(conn), ["Connected { session: s1, password: None }"]);
         conn
     }
 

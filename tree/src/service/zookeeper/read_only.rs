@@ -1,12 +1,12 @@
 //! Read-only mode: a node without a quorum serves reads to the ZooKeeper clients that accept that.
 //!
 //! A read-only connection has no session, so it needs no leader, keepalive or lease. Its requests
-//! are local reads with [`Attachment::READ_ONLY`], which show only committed entries.
+//! are local reads, which show only committed entries.
 //!
 //! No session is resumed in this mode. The holder of a lock would trust it again, although the
 //! majority may have given it to another client.
 
-use crate::api::{Attachment, ZOOKEEPER_FEATURE_LEVEL, ZkConnect, ZkError, ZkRead, ZkRequest};
+use crate::api::{ZOOKEEPER_FEATURE_LEVEL, ZkConnect, ZkError, ZkRead, ZkRequest};
 use crate::service::Service;
 use crate::service::conn::{ResultAction, ZkConn, ZkStage};
 use crate::service::transport::{ClientFault, Freshness, Transport};
@@ -85,7 +85,7 @@ pub(super) fn accept_handshake(
         ),
         Some(_) => (ZkRead::Fail(ZkError::SessionExpired), ResultAction::Close),
     };
-    conn.stage = ZkStage::Established(Attachment::READ_ONLY);
+    conn.stage = ZkStage::ReadOnly;
     conn.session_timeout = Micros::millis(connect.timeout_millis);
     conn.ids = connect.ids;
     conn.next_action = Some(action);

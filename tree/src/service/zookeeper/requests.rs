@@ -41,20 +41,20 @@ impl Service {
         let conn = self.conns.get_mut(conn_id).and_then(|conn| conn.protocol.zookeeper_mut());
         let Some(conn) = conn else { return Ok(()) };
         let Ok(op) = &mut request.inbound.op else { return Ok(()) };
-        let must_wait_for_leader = self.backlog.is_leaderless && !conn.is_read_only();
+        let must_wait_for_leader = self.backlog.is_leaderless;
         mutant!(PingWithoutLeader: must_wait_for_leader = false);
         match conn.stage {
             ZkStage::Connecting => return Err(ZkInterruption::Blocked(BlockedOn::Handshake)),
             ZkStage::Established(_) if must_wait_for_leader => {
                 return Err(ZkInterruption::Blocked(BlockedOn::Leader));
             }
-            ZkStage::Accepted(_) | ZkStage::Established(_) => {}
+            ZkStage::Accepted(_) | ZkStage::Established(_) | ZkStage::ReadOnly => {}
         }
         let Op::ZooKeeper(packet) = op else { return Ok(()) };
         match (conn.stage, mem::replace(packet, ZkRequest::Disconnect)) {
-            (ZkStage::Established(Attachment::READ_ONLY), packet) => {
+            (ZkStage::ReadOnly, packet) => {
                 let packet = read_only::restrict_request(packet);
-                *op = translate_in_session(conn, Attachment::READ_ONLY, packet, &self.limits);
+                *op = translate_read(conn, None, packet, &self.limits);
                 if self.access.policy.mode != AccessMode::Off {
                     self.check_zookeeper_watches(conn_id, op, transport.access());
                 }
@@ -79,14 +79,14 @@ impl Service {
                     self.check_zookeeper_watches(conn_id, op, transport.access());
                 }
             }
-            (_, ZkRequest::ConnectAcceptingReadOnly(connect))
-                if self.zookeeper_availability.is_read_only =>
+            (_, ZkRequest::Connect(connect))
+                if connect.accepts_read_only && self.zookeeper_availability.is_read_only =>
             {
                 let read = read_only::accept_handshake(conn, connect, transport)
                     .map_err(ZkInterruption::Failed)?;
-                *op = translate_in_session(conn, Attachment::READ_ONLY, read, &self.limits);
+                *op = translate_read(conn, None, read, &self.limits);
             }
-            (_, ZkRequest::Connect(connect) | ZkRequest::ConnectAcceptingReadOnly(connect)) => {
+            (_, ZkRequest::Connect(connect)) => {
                 *op = translate_handshake(
                     conn,
                     connect,
@@ -225,7 +225,7 @@ fn translate_handshake(
     derives_passwords: bool,
     transport: &mut impl Transport,
 ) -> Result<Op, ClientFault> {
-    let ZkConnect { last_zxid_seen, timeout_millis, session, secret, ids } = connect;
+    let ZkConnect { last_zxid_seen, timeout_millis, session, secret, ids, .. } = connect;
     let node = transport.zookeeper_node_state().ok_or(ClientFault::Unavailable)?;
     if last_zxid_seen > node.applied {
         return Err(ClientFault::ZxidAhead);
@@ -254,8 +254,6 @@ fn translate_in_session(
     packet: ZkRequest,
     limits: &Limits,
 ) -> Op {
-    let mut level = ReadLevel::Local(Revision::ZERO);
-    let mut read = ZkRead::Nothing;
     match packet {
         ZkRequest::Write(mut ops) => {
             fail_oversized_data(&mut ops, limits.max_value_bytes);
@@ -263,12 +261,26 @@ fn translate_in_session(
             let sequence = conn.last_sequence;
             let seq = SessionSeq { attachment, sequence, first_unacked: sequence };
             let write = Command::ZooKeeper(ZkCommand::Write { ids: conn.ids.clone(), ops });
-            return Op::Write(Command::Sequenced(seq, Box::new(write)));
+            Op::Write(Command::Sequenced(seq, Box::new(write)))
         }
         ZkRequest::CloseSession => {
             conn.next_action = Some(ResultAction::Close);
-            return Op::Write(Command::Session(SessionCommand::End(attachment)));
+            Op::Write(Command::Session(SessionCommand::End(attachment)))
         }
+        packet => translate_read(conn, Some(attachment), packet, limits),
+    }
+}
+
+/// A request that needs the log closes the connection instead.
+fn translate_read(
+    conn: &mut ZkConn,
+    attachment: Option<Attachment>,
+    packet: ZkRequest,
+    limits: &Limits,
+) -> Op {
+    let mut level = ReadLevel::Local(Revision::ZERO);
+    let mut read = ZkRead::Nothing;
+    match packet {
         ZkRequest::Read { read: requested, watch } => {
             if matches!(requested, ZkRead::Multi(_)) {
                 conn.next_action = Some(ResultAction::CloseIfTooLarge);
@@ -290,7 +302,8 @@ fn translate_in_session(
         }
         ZkRequest::Disconnect
         | ZkRequest::Connect(_)
-        | ZkRequest::ConnectAcceptingReadOnly(_)
+        | ZkRequest::Write(_)
+        | ZkRequest::CloseSession
         | ZkRequest::FourLetterWord(_) => {
             conn.next_action = Some(ResultAction::Close);
         }

@@ -115,11 +115,8 @@ impl Service {
                 self.queue_for_reading(conn_id);
             }
         }
-        if has_derived_password {
-            ZkResponse::ConnectedWithPassword(session, session_password(session))
-        } else {
-            ZkResponse::Connected(session)
-        }
+        let password = has_derived_password.then(|| session_password(session));
+        ZkResponse::Connected { session, password }
     }
 
     fn on_session_error(

@@ -97,8 +97,10 @@ impl Store {
             }
             ZkRead::GetAcl(path) => node(path)
                 .map_or(0, |node| self.indexes.acls.get(node.stat().access.list).memory_bytes()),
-            ZkRead::GetEphemerals(prefix) => self
-                .ephemeral_keys_with_prefix(query.attachment.session, prefix)
+            ZkRead::GetEphemerals(prefix) => query
+                .session()
+                .into_iter()
+                .flat_map(|session| self.ephemeral_keys_with_prefix(session, prefix))
                 .map(|key| size_of::<i32>() + "/".len() + key.len())
                 .sum(),
             _ => 0,

@@ -4,8 +4,8 @@ use super::cost::{ACL_ENTRY_OVERHEAD_BYTES, RESULT_OVERHEAD_BYTES};
 use super::stat::{to_zk_error, zk_stat_of};
 use super::system_nodes::{SYSTEM_NODE_COUNT, SYSTEM_ROOT_NAME, SystemNode, is_reserved};
 use crate::api::{
-    Attachment, Key, NameListBuilder, Path, Response, SEPARATOR, ZkError, ZkEvent, ZkEventKind,
-    ZkQuery, ZkRead, ZkResponse, ZkStat, ZkWatch, ZkWatchKind,
+    Key, NameListBuilder, Path, Response, SEPARATOR, ZkError, ZkEvent, ZkEventKind, ZkQuery,
+    ZkRead, ZkResponse, ZkStat, ZkWatch, ZkWatchKind,
 };
 use crate::store::access::checker::RoleChecker;
 use crate::store::tree::Store;
@@ -57,7 +57,7 @@ impl ReplyBudget {
 struct QueryRunner<'a> {
     store: &'a Store,
     tree: AuthorizedTree<'a, &'a Store>,
-    session: SessionId,
+    session: Option<SessionId>,
 }
 
 impl Store {
@@ -66,15 +66,15 @@ impl Store {
     }
 
     pub(crate) fn answer_zk_query(&self, roles: &RoleChecker, query: &ZkQuery) -> Response {
-        if query.attachment == Attachment::READ_ONLY {
-            if roles.require_user(self.access()).is_err() {
-                return Response::PermissionDenied;
+        if let Some(attachment) = query.attachment {
+            if let Err(error) = self.check_attachment(roles, attachment) {
+                return Response::Session(Err(error));
             }
-        } else if let Err(error) = self.check_attachment(roles, query.attachment) {
-            return Response::Session(Err(error));
+        } else if roles.require_user(self.access()).is_err() {
+            return Response::PermissionDenied;
         }
         let tree = AuthorizedTree::new(self, roles, Principal::Reader(&query.ids));
-        let runner = QueryRunner { store: self, tree, session: query.attachment.session };
+        let runner = QueryRunner { store: self, tree, session: query.session() };
         let mut budget = ReplyBudget(query.max_reply_bytes);
         let result = match &query.read {
             ZkRead::Multi(reads) => runner.read_all(reads, &mut budget),
@@ -218,7 +218,8 @@ impl QueryRunner<'_> {
         budget: &mut ReplyBudget,
     ) -> Result<ZkResponse, ReadFailure> {
         let mut paths = NameListBuilder::default();
-        for key in self.store.ephemeral_keys_with_prefix(self.session, prefix) {
+        let keys_of = |session| self.store.ephemeral_keys_with_prefix(session, prefix);
+        for key in self.session.into_iter().flat_map(keys_of) {
             budget.push_name(&mut paths, format!("/{}", key.replace(SEPARATOR, "/")))?;
         }
         Ok(ZkResponse::Paths(paths.build()))

@@ -52,9 +52,7 @@ impl PortStats {
             return;
         }
         match &request.op {
-            Ok(Op::ZooKeeper(
-                ZkRequest::Connect(connect) | ZkRequest::ConnectAcceptingReadOnly(connect),
-            )) => {
+            Ok(Op::ZooKeeper(ZkRequest::Connect(connect))) => {
                 metrics.increment(Counter::ZooKeeperHandshakes);
                 if connect.session.is_some() {
                     metrics.increment(Counter::ZooKeeperResumes);

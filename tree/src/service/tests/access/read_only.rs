@@ -18,6 +18,7 @@ fn connect(session: Option<SessionId>, last_zxid_seen: u64) -> ZkConnect {
         session,
         secret: Secret::new([1; 16]),
         ids: ZkIds::default(),
+        accepts_read_only: true,
     }
 }
 
@@ -61,7 +62,7 @@ impl AccessHarness {
     /// Sends a handshake with the flag. The reply is `None` if the node sends none.
     fn handshake_as(&mut self, user: &str, connect: ZkConnect) -> (ConnId, Option<ZkResponse>) {
         let conn = self.accept_zookeeper(Some(user));
-        self.node.send(conn, 0, Op::ZooKeeper(ZkRequest::ConnectAcceptingReadOnly(connect)));
+        self.node.send(conn, 0, Op::ZooKeeper(ZkRequest::Connect(connect)));
         (conn, self.zookeeper_replies(conn).pop())
     }
 
@@ -73,7 +74,7 @@ impl AccessHarness {
 
     fn open_session_with_flag(&mut self) -> (ConnId, SessionId) {
         match self.handshake_as("ann", connect(None, 0)) {
-            (conn, Some(ZkResponse::Connected(session))) => (conn, session),
+            (conn, Some(ZkResponse::Connected { session, password: None })) => (conn, session),
             (_, reply) => panic!("{reply:?}"),
         }
     }

@@ -12,6 +12,7 @@ fn handshake() -> Op {
         session: None,
         secret: Secret::new([1; 16]),
         ids: ZkIds::default(),
+        accepts_read_only: false,
     }))
 }
 

@@ -38,7 +38,7 @@ fn password_is_derived_only_for_a_new_session_with_the_setting_and_the_level() {
         // The reply must match the command, even if the level rises in between.
         harness.transport.store.set_feature_level(Version::new(5));
         harness.deliver_result_to_all(&requests, &session_reply());
-        assert_eq!(harness.packets(conn)[0].starts_with("ConnectedWithPassword"), is_derived);
+        assert_eq!(harness.packets(conn)[0].contains("password: Some"), is_derived);
     }
 }
 

@@ -124,7 +124,7 @@ fn set_watches_keeps_only_the_watches_with_read_and_watch() {
     let watches = watches_on(&["a", "a/b", "c", "zookeeper/config"]);
     let read = ZkRead::SetWatches { since: Revision::ZERO, watches };
     let query = ZkQuery {
-        attachment,
+        attachment: Some(attachment),
         after_sequence: 0,
         ids: ZkIds::default(),
         max_reply_bytes: 999,
@@ -163,7 +163,13 @@ fn recipes_learn_only_whether_the_ancestors_of_a_grant_exist() {
     let attachment = fixture.open_as(user, open_zookeeper(SECRET));
     let read = |read| {
         let ids = ZkIds::default();
-        let query = ZkQuery { attachment, after_sequence: 0, ids, max_reply_bytes: 999, read };
+        let query = ZkQuery {
+            attachment: Some(attachment),
+            after_sequence: 0,
+            ids,
+            max_reply_bytes: 999,
+            read,
+        };
         match split_audit(fixture.query_as(user, Query::ZooKeeper(Box::new(query)))) {
             (denial, Response::ZooKeeper(response)) => (denial.is_some(), response),
             other => panic!("{other:?}"),

@@ -271,7 +271,13 @@ pub(super) fn query(sessions: &Sessions) -> BoxedStrategy<Query> {
     let revision = (0..40u64).prop_map(Revision::new);
     let to_zk_query = |(attachment, read)| {
         let ids = ZkIds::default();
-        let query = ZkQuery { attachment, after_sequence: 0, ids, max_reply_bytes: 1 << 20, read };
+        let query = ZkQuery {
+            attachment: Some(attachment),
+            after_sequence: 0,
+            ids,
+            max_reply_bytes: 1 << 20,
+            read,
+        };
         Query::ZooKeeper(Box::new(query))
     };
     prop_oneof![

@@ -97,7 +97,7 @@ impl ZkFixture {
 
     pub(super) fn query(&self, read: ZkRead, max_reply_bytes: usize) -> Query {
         Query::ZooKeeper(Box::new(ZkQuery {
-            attachment: self.attachment,
+            attachment: Some(self.attachment),
             after_sequence: self.last_sequence,
             ids: self.ids.clone(),
             max_reply_bytes,
