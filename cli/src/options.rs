@@ -168,7 +168,7 @@ impl ConnectOptions {
         }
         if let Some(file) = &self.config {
             let config = load_client_config(file)?;
-            if config.silent > 0 && io::stderr().is_terminal() {
+            if config.nodes_without_address > 0 && io::stderr().is_terminal() {
                 let known = config.endpoints.join(",");
                 let file = file.display();
                 let message =

@@ -370,7 +370,7 @@ mod tests {
     fn a_watch_that_is_used_after_a_fork_ends_with_an_error() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let options = ClientOptions::new(vec![listener.local_addr().unwrap().to_string()]);
-        let watch = Watch { path: Path::root(), reach: WatchScope::Node, values: false };
+        let watch = Watch { path: Path::root(), scope: WatchScope::Node, values: false };
         let mut stream = AsyncWatchStream::start(options, watch).unwrap();
         // No process of a program has this id, so the watch behaves as in a forked child.
         stream.owner_pid = 0;

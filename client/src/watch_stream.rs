@@ -37,7 +37,7 @@ const MAX_MESSAGE_AGE: Micros = Micros::millis(3_000);
 /// use zabkeeper_client::api::{Path, Watch, WatchScope};
 /// use zabkeeper_client::{Options, WatchEvent, WatchStream};
 ///
-/// let watch = Watch { path: Path::parse("app")?, reach: WatchScope::Subtree, values: true };
+/// let watch = Watch { path: Path::parse("app")?, scope: WatchScope::Subtree, values: true };
 /// for event in WatchStream::open(Options::new("127.0.0.1:4213")?, watch, None)? {
 ///     if let WatchEvent::Changes(changes) = event? {
 ///         for effect in changes.effects.iter() {
@@ -440,7 +440,7 @@ mod tests {
     }
 
     fn watch_with(options: ClientOptions) -> WatchStream {
-        let watch = Watch { path: Path::root(), reach: WatchScope::Subtree, values: false };
+        let watch = Watch { path: Path::root(), scope: WatchScope::Subtree, values: false };
         WatchStream::new(options, watch, None).unwrap()
     }
 

@@ -447,7 +447,7 @@ fn a_flood_of_requests_causes_no_election_and_delays_no_client() {
         }
         stop.store(true, Ordering::Relaxed);
     });
-    let longest = status().longest_turn;
+    let longest = status().longest_iteration;
     println!(
         "{clients} clients flood the leader; another one waits: median {} us, p99 {} us, p99.9 {} \
          us, at most {} us; longest turn {longest:?}",

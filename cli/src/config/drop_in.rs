@@ -255,7 +255,7 @@ pub(crate) fn load_client_config(path: &Path) -> Result<ClientConfig, Failure> {
     }
     let (Members { own, peers, .. }, _) = read_addresses(path)?;
     let endpoints = [own].iter().chain(&peers).map(|member| member.request_addr()).collect();
-    Ok(ClientConfig { endpoints, silent: 0 })
+    Ok(ClientConfig { endpoints, nodes_without_address: 0 })
 }
 
 pub(crate) fn load_tls_dir(path: &Path) -> Result<Option<PathBuf>, Failure> {

@@ -70,7 +70,7 @@ fn a_client_with_a_prefix_sees_only_that_part_of_the_tree() {
         prefixed.list_iter(all, LINEARIZABLE).map(|entry| entry.unwrap().path).collect::<Vec<_>>();
     assert_eq!(all, ["a", "a/b", "c", "q", "q/n-0000000000"].map(key));
 
-    let watch = Watch { path: key(""), reach: WatchScope::Subtree, values: false };
+    let watch = Watch { path: key(""), scope: WatchScope::Subtree, values: false };
     let mut stream = WatchStream::new(prefixed_options, watch, Some(start_revision)).unwrap();
     let mut changed_keys = Vec::new();
     while !changed_keys.contains(&key("c")) {

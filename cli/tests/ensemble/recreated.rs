@@ -22,7 +22,7 @@ fn running_clients_notice_a_recreated_ensemble() {
     let mut worker = SharedClient::start(ClientOptions { session, ..options.clone() }).unwrap();
     worker.create_with_mode(&key("lock"), b"".as_slice().into(), CreateMode::Ephemeral).unwrap();
     assert!(worker.lease_expiry().is_some());
-    let watch = Watch { path: key("a"), reach: WatchScope::Node, values: true };
+    let watch = Watch { path: key("a"), scope: WatchScope::Node, values: true };
     let kv_client = kv::Client::open(options.clone().into()).unwrap();
     let old_entry = kv_client.get("started").unwrap().unwrap();
     let mut stream = WatchStream::new(options, watch, Some(Revision::ZERO)).unwrap();

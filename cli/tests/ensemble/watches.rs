@@ -12,7 +12,7 @@ use zabkeeper_tree::client::WatchEvent;
 
 fn start_watch(ensemble: &TestEnsemble, path: &str, after: Option<u64>) -> WatchStream {
     let endpoints = (0..3).map(|node| ensemble.endpoint(node)).collect();
-    let watch = Watch { path: key(path), reach: WatchScope::Subtree, values: true };
+    let watch = Watch { path: key(path), scope: WatchScope::Subtree, values: true };
     WatchStream::new(ClientOptions::new(endpoints), watch, after.map(Revision::new)).unwrap()
 }
 

@@ -189,7 +189,7 @@ impl Stream for AsyncWatch {
 }
 
 fn open_stream(options: Options, path: Path, cache: &MemberCache) -> Result<WatchStream, Error> {
-    let watch = api::Watch { path, reach: WatchScope::Subtree, values: true };
+    let watch = api::Watch { path, scope: WatchScope::Subtree, values: true };
 
     // No ensemble has the id 0. So the watch treats this as a position in another ensemble, and
     // first reports the current values.

@@ -311,7 +311,7 @@ pub(super) fn watch_key(
     position: Option<Position>,
     cache: &MemberCache,
 ) -> Result<WatchStream, ClientError> {
-    let watch = Watch { path: path.clone(), reach: WatchScope::Node, values: false };
+    let watch = Watch { path: path.clone(), scope: WatchScope::Node, values: false };
     WatchStream::start_with(options.clone(), watch, position, cache)
 }
 
@@ -413,7 +413,7 @@ mod tests {
     fn lock_with_token(token: Revision, key_value: Option<KeyValue>) -> HeldKey {
         let options = start_fake_node(key_value, None);
         let path = Path::root();
-        let watch = Watch { path: path.clone(), reach: WatchScope::Node, values: false };
+        let watch = Watch { path: path.clone(), scope: WatchScope::Node, values: false };
         let watch_stream = WatchStream::open(options.clone(), watch, None).unwrap();
         HeldKey::new(
             start_session_client(&options, &MemberCache::new()).unwrap(),

@@ -95,7 +95,7 @@ fn assert_all_clients_report(options: &Options, cause: &str) {
     let started_at = Instant::now();
     let (key, value) = (Path::parse("a").unwrap(), || Payload::from(b"v".as_slice()));
     let session_options = options.clone().session(SessionOptions::new(TIMEOUT));
-    let watch = Watch { path: key.clone(), reach: WatchScope::Node, values: false };
+    let watch = Watch { path: key.clone(), scope: WatchScope::Node, values: false };
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let errors = [
         get(options.clone()).unwrap_err(),

@@ -6,11 +6,11 @@ use super::incoming_snapshot::IncomingSnapshot;
 use super::outputs::{ClientOutput, Outputs};
 use super::{PendingRead, Replica, StepBudget};
 use crate::types::{Now, Payload, RefuseReason, ReplicaResult, RequestId};
-use crate::zab::{Action, Actions, Checkpoint, EntryBody, Event, Position, ReplicaEvent, Upcall};
+use crate::zab::{Action, Actions, Checkpoint, EntryBody, Position, ReplicaEvent, Upcall};
 use core::{iter, mem};
 
 impl<A: Application> Replica<A> {
-    /// True if the next [`Event::Tick`] applies a command that may take long.
+    /// True if the next [`Event::Tick`](crate::Event::Tick) applies a command that may take long.
     ///
     /// The runtime should send all pending messages before that tick. Then the leader and its
     /// followers apply the command in parallel, not one after another.
@@ -23,7 +23,7 @@ impl<A: Application> Replica<A> {
 
     /// Makes the requested calls to the application, in order, until a limit is reached.
     ///
-    /// `is_tick` is true if the step handles an [`Event::Tick`]. Only such a step applies a command
+    /// `is_tick` is true if the step handles an `Event::Tick`. Only such a step applies a command
     /// that may take long.
     pub(super) fn run_upcalls(
         &mut self,

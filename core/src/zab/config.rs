@@ -247,11 +247,11 @@ pub struct Config {
     /// the node's log contains the ensemble's membership.
     pub joined: Option<JoinInfo>,
     /// Decides which commands this node supports. The default is all commands.
-    pub knows: CommandFilter,
+    pub command_filter: CommandFilter,
     /// Turns off replay protection for votes. Only for the exhaustive state-space search, in which
     /// no datagram is late or forged.
     #[cfg(feature = "explore")]
-    pub unstamped: bool,
+    pub disables_replay_guard: bool,
 }
 
 impl Config {
@@ -262,7 +262,7 @@ impl Config {
         entries: impl IntoIterator<Item = &'a Entry>,
     ) -> Option<Txid> {
         let is_unsupported = |entry: &&Entry| match &entry.body {
-            EntryBody::Command(command) => !(self.knows.0)(command),
+            EntryBody::Command(command) => !(self.command_filter.0)(command),
             EntryBody::Membership(membership) => membership.level() > self.versions.newest(),
             EntryBody::Lives(_) => false,
         };
@@ -278,9 +278,9 @@ impl Config {
             limits: Limits::default(),
             versions: SUPPORTED_VERSIONS,
             joined: None,
-            knows: CommandFilter(|_| true),
+            command_filter: CommandFilter(|_| true),
             #[cfg(feature = "explore")]
-            unstamped: false,
+            disables_replay_guard: false,
         }
     }
 }

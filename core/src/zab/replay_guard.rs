@@ -86,7 +86,7 @@ impl ReplayGuard {
             rng,
             peers: BTreeMap::new(),
             #[cfg(feature = "explore")]
-            disabled: cfg.unstamped,
+            disabled: cfg.disables_replay_guard,
         }
     }
 

@@ -154,13 +154,13 @@ pub struct Status {
     /// The staleness of the node's data: the time since the node, as an up-to-date follower, last
     /// heard from its leader. Local reads may miss the writes of this period. Zero on an
     /// established leader; `None` if the node has not been up to date since its start.
-    pub led: Option<Micros>,
+    pub since_leader_contact: Option<Micros>,
     /// The duration of the longest recent iteration of the runtime's event loop. The runtime fills
     /// in this value.
-    pub longest_turn: Micros,
+    pub longest_iteration: Micros,
     /// Votes from unexpected addresses, grouped by the voter that they name as their sender. The
     /// runtime fills in this value.
-    pub strays: Vec<MisaddressedVotes>,
+    pub misaddressed_votes: Vec<MisaddressedVotes>,
     /// The followers of the node, if it leads.
     pub followers: Vec<FollowerStatus>,
     /// The health issues: the reasons why the node does not serve clients, or is slow.
@@ -197,9 +197,9 @@ impl Status {
             membership,
             log_bytes: 0,
             waiting: 0,
-            led: None,
-            longest_turn: Micros::new(0),
-            strays: Vec::new(),
+            since_leader_contact: None,
+            longest_iteration: Micros::new(0),
+            misaddressed_votes: Vec::new(),
             followers: Vec::new(),
             obstacles: Vec::new(),
         }

@@ -100,7 +100,7 @@ impl NodeHarness {
         let mut config = Config::new(disk.identity.node);
         config.limits.command_bytes = 100;
         config.versions = VersionRange::upto(Version::new(3));
-        config.knows = CommandFilter(|command| command != b"newer");
+        config.command_filter = CommandFilter(|command| command != b"newer");
         let mut out = Actions::new();
         let node = Node::restore(config, disk, 7, clock_at(0), &mut out).unwrap();
         let mut harness = Self {

@@ -152,7 +152,7 @@ fn next_query(input: &mut FuzzInput<'_>) -> Query {
         }
         _ => {
             let scopes = [WatchScope::Node, WatchScope::Children, WatchScope::Subtree];
-            let watch = Watch { path, reach: scopes[input.next_below(3)], values: true };
+            let watch = Watch { path, scope: scopes[input.next_below(3)], values: true };
             Query::Watch { watch, after: input.next_bool().then_some(Revision::ZERO) }
         }
     }

@@ -59,7 +59,7 @@ impl NativeDriver {
             }
             (ConnSetup::Watch, _) => {
                 let path = to_path(&self.config.keys.path(WATCHED_KEY));
-                let watch = Watch { path, reach: WatchScope::Node, values: false };
+                let watch = Watch { path, scope: WatchScope::Node, values: false };
                 Query::Watch { watch, after: None }
             }
             // After this read, the node has all keys that local reads expect.

@@ -190,7 +190,7 @@ fn create_keys(cluster: &mut Cluster, client: ClientConn, key_count: u64) {
 fn set_watches(cluster: &mut Cluster) -> Vec<ClientConn> {
     let watchers = cluster.connect(NODE_COUNT, ClientPort::Native);
     let path = Path::parse(PARENT_KEY).expect("a valid path");
-    let watch = Watch { path, reach: WatchScope::Subtree, values: true };
+    let watch = Watch { path, scope: WatchScope::Subtree, values: true };
     let op =
         Op::Read { query: Query::Watch { watch, after: None }, level: ReadLevel::Linearizable };
     cluster.execute(&watchers, &encode(watchers.iter().map(|_| op.clone())));

@@ -10,7 +10,7 @@ use zabkeeper_tree::api::{
 
 /// Converts a watch to its protobuf form, which is part of a read request.
 pub(crate) fn watch_to_wire(watch: &Watch, after: Option<Revision>) -> wire::Watch {
-    let scope = match watch.reach {
+    let scope = match watch.scope {
         WatchScope::Node => wire::Reach::Node,
         WatchScope::Children => wire::Reach::Children,
         WatchScope::Subtree => wire::Reach::Subtree,
@@ -37,7 +37,7 @@ impl TryFrom<wire::Watch> for Query {
                 return Err(DecodeError::Unknown { field: "watch.reach", value: wire.reach });
             }
         };
-        let watch = Watch { path: Path::parse(&wire.path)?, reach: scope, values: wire.values };
+        let watch = Watch { path: Path::parse(&wire.path)?, scope, values: wire.values };
         Ok(Self::Watch { watch, after: wire.after.map(Revision::new) })
     }
 }

@@ -161,11 +161,7 @@ pub fn txn_result() -> BoxedStrategy<TxnResult> {
 fn watch() -> impl Strategy<Value = Watch> + Clone {
     let scope =
         prop::sample::select(&[WatchScope::Node, WatchScope::Children, WatchScope::Subtree][..]);
-    (path(), scope, any::<bool>()).prop_map(|(path, scope, values)| Watch {
-        path,
-        reach: scope,
-        values,
-    })
+    (path(), scope, any::<bool>()).prop_map(|(path, scope, values)| Watch { path, scope, values })
 }
 
 fn changes_response() -> BoxedStrategy<Response> {

@@ -37,7 +37,7 @@ pub(super) async fn query_members(state: &AdminPortState) -> Result<Arc<Membersh
 
 fn is_leaderless(running: &AttachedNode, node_state: &NodeState) -> bool {
     let NodeState::Running(observation) = node_state else { return false };
-    let since_leader = match observation.status.led {
+    let since_leader = match observation.status.since_leader_contact {
         Some(age) => Duration::from_micros(age.get()),
         None => running.attached_at.elapsed(),
     };

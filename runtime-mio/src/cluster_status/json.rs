@@ -91,9 +91,9 @@ impl ClusterStatus {
             "waiting": status.waiting,
             "incarnation": status.incarnation.to_string(),
             "cluster": status.membership.cluster().map(|cluster| cluster.to_string()),
-            "age_ms": status.led.map(|age| age.get() / 1000),
-            "longest_turn_ms": status.longest_turn.get() / 1000,
-            "strays": status.strays.iter().map(|votes| json!({
+            "age_ms": status.since_leader_contact.map(|age| age.get() / 1000),
+            "longest_turn_ms": status.longest_iteration.get() / 1000,
+            "strays": status.misaddressed_votes.iter().map(|votes| json!({
                 "node": votes.node.to_string(),
                 "from": votes.from,
                 "votes": votes.votes,

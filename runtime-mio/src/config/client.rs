@@ -16,7 +16,7 @@ pub struct ClientConfig {
     pub endpoints: Vec<String>,
     /// Number of nodes in the file that have no client address. A server's file need not contain
     /// the client addresses of other nodes.
-    pub silent: usize,
+    pub nodes_without_address: usize,
 }
 
 impl ClientConfig {
@@ -92,7 +92,7 @@ impl ClientConfig {
         if endpoints.is_empty() {
             Err(root.error("Peer", ConfigErrorKind::Missing(missing_hint)))
         } else {
-            Ok(Self { endpoints, silent: nodes_without_address })
+            Ok(Self { endpoints, nodes_without_address })
         }
     }
 }

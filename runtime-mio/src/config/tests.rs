@@ -279,7 +279,7 @@ fn server_config_is_accepted_as_client_config() {
     let text =
         format!(r#"{{{HOST_JSON}, "Peer": [{PEER_B_JSON}, {PEER_C_JSON}], "DataDir": "x"}}"#);
     let config = ClientConfig::parse("node.json", &text).unwrap();
-    assert_eq!((config.endpoints, config.silent), (vec!["a:5003".to_owned()], 2));
+    assert_eq!((config.endpoints, config.nodes_without_address), (vec!["a:5003".to_owned()], 2));
 }
 
 #[test]

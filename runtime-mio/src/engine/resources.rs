@@ -262,12 +262,6 @@ mod tests {
     }
 
     #[test]
-    fn warning_never_recommends_the_default_interval() {
-        assert_eq!(fixed_checkpoint_bytes(16 << 20), (16 << 20) - 1);
-        assert_eq!(fixed_checkpoint_bytes(32 << 20), 32 << 20);
-    }
-
-    #[test]
     fn system_limits_can_be_read() {
         assert!(memory_limit_bytes().is_some_and(|bytes| bytes > 1 << 20));
         assert!(raise_fd_limit().is_none_or(|limit| limit > 16));

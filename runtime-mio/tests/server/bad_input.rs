@@ -181,7 +181,7 @@ fn unsupported_client_version_gets_supported_versions() {
 fn votes_from_other_addresses_are_counted_and_shown() {
     let ensemble = TestEnsemble::start(3, |_| {});
     let status = || ensemble.servers[0].handle().status().unwrap();
-    assert_eq!(status().strays, vec![]);
+    assert_eq!(status().misaddressed_votes, vec![]);
     let candidate = Candidate { epoch: Epoch::new(1), txid: Txid::ZERO, node: NodeId::new(2) };
     let vote = Vote {
         from: NodeId::new(2),
@@ -204,7 +204,7 @@ fn votes_from_other_addresses_are_counted_and_shown() {
         socket.send_to(&forged, ensemble.addrs[0].election).unwrap();
         let from = socket.local_addr().unwrap().to_string();
         let misaddressed = MisaddressedVotes { node: NodeId::new(2), from, votes: sent };
-        eventually("it is counted", || status().strays == [misaddressed.clone()]);
+        eventually("it is counted", || status().misaddressed_votes == [misaddressed.clone()]);
     }
     assert_eq!(ensemble.counter_value(0, "election.elsewhere"), 3);
     ensemble.set(0, "kept", b"after");

@@ -371,7 +371,7 @@ fn nodes_that_listen_on_all_addresses_accept_ipv4_votes() {
     eventually("all nodes serve", || servers.iter().all(is_serving));
     for server in &servers {
         assert!(counter_value(server, "election.received") > 0);
-        assert_eq!(server.handle().status().unwrap().strays, []);
+        assert_eq!(server.handle().status().unwrap().misaddressed_votes, []);
         server.stop();
     }
 }

@@ -30,7 +30,7 @@ fn both_ports_share_the_tree_and_its_watches() {
 
     let options = ClientOptions::new(vec![ensemble.addrs[0].request.to_string()]);
     let path = api::Path::parse("dir/znode").unwrap();
-    let watch = api::Watch { path, reach: api::WatchScope::Subtree, values: true };
+    let watch = api::Watch { path, scope: api::WatchScope::Subtree, values: true };
     let after = Revision::new(zookeeper.last_zxid.cast_unsigned());
     let mut changes = WatchStream::new(options, watch, Some(after)).unwrap();
     zookeeper.create("/dir/znode", b"3", CreateFlags::Persistent);

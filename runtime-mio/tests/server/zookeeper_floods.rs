@@ -121,8 +121,8 @@ fn flood_causes_no_election_and_stays_within_the_memory_limits() {
             assert!(watch_bytes <= WATCH_MEMORY_BYTES, "{watch_bytes} bytes for watches");
         }
     });
-    let longest_turn = ensemble.servers[leader].handle().status().unwrap().longest_turn;
-    println!("the longest turn of the leader took {longest_turn}");
+    let longest_iteration = ensemble.servers[leader].handle().status().unwrap().longest_iteration;
+    println!("the longest turn of the leader took {longest_iteration}");
     assert_eq!(epoch(), epoch_before, "another leader was elected");
     assert!(ensemble.counter_value(leader, "zookeeper_close.watch_memory") > 0);
     // This includes the logs and the disk queues of all three nodes.

@@ -152,8 +152,8 @@ impl WatchChecker {
     }
 
     fn covers(&self, key: &Path) -> bool {
-        let Watch { path, reach, .. } = &self.watch;
-        match reach {
+        let Watch { path, scope, .. } = &self.watch;
+        match scope {
             WatchScope::Node => key == path,
             WatchScope::Children => key.parent().as_ref() == Some(path),
             WatchScope::Subtree => key.starts_with(path),

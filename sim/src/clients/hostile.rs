@@ -90,7 +90,7 @@ impl HostileClient {
             HostileKind::WritingDeep => return to_requests(deep_writes(self.request_count)),
         };
         let watch = || {
-            let watch = Watch { path: watched.clone(), reach: WatchScope::Node, values: true };
+            let watch = Watch { path: watched.clone(), scope: WatchScope::Node, values: true };
             Op::Read { query: Query::Watch { watch, after: None }, level }
         };
         let nth_op = |n: u32| {
@@ -171,7 +171,7 @@ fn failing_deletes(count: u32) -> impl Iterator<Item = Op> {
 fn deep_writes(writes: u32) -> impl Iterator<Item = Op> {
     let watch = |(path, scope)| {
         let path = Path::parse(path).expect("plain segments");
-        let query = Query::Watch { watch: Watch { path, reach: scope, values: true }, after: None };
+        let query = Query::Watch { watch: Watch { path, scope, values: true }, after: None };
         Op::Read { query, level: ReadLevel::Local(Revision::ZERO) }
     };
     let set = |levels: usize| {

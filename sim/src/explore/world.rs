@@ -283,7 +283,7 @@ pub(super) fn node_config(node: NodeId, joined: Option<JoinInfo>) -> Config {
     config.timeouts.redial = Micros::new(0);
     config.timeouts.hold = Micros::new(u64::MAX);
     config.timeouts.settle = Micros::new(u64::MAX);
-    config.unstamped = true;
+    config.disables_replay_guard = true;
     // Propose each write immediately. If writes waited for each other, fewer of them would be in
     // progress at the same time.
     config.limits.batch_bytes = 0;

@@ -13,7 +13,7 @@ pub struct Watch {
     /// Path of the watched key, which need not exist.
     pub path: Path,
     /// Which keys are watched: the key itself, its children, or its subtree.
-    pub reach: WatchScope,
+    pub scope: WatchScope,
     /// Whether reports include the new values.
     pub values: bool,
 }
@@ -67,7 +67,7 @@ pub enum WatchStatus {
 impl Watch {
     /// True if the watch can report changes of `subtree` or of a key below `subtree`.
     pub fn overlaps(&self, subtree: &Path) -> bool {
-        let covers_from_above = || match self.reach {
+        let covers_from_above = || match self.scope {
             WatchScope::Node => false,
             WatchScope::Children => subtree.parent().as_ref() == Some(&self.path),
             WatchScope::Subtree => subtree.starts_with(&self.path),
@@ -80,7 +80,7 @@ impl Watch {
     pub fn filter_effects(&self, effects: &Arc<[Effect]>) -> Arc<[Effect]> {
         let watched_key = self.path.to_key();
         let is_covered = |effect: &Effect| {
-            self.reach.covers(&watched_key, &effect.key) && effect.is_public_in(&self.path)
+            self.scope.covers(&watched_key, &effect.key) && effect.is_public_in(&self.path)
         };
         let covers_all = effects.iter().all(is_covered);
         if covers_all && (self.values || effects.iter().all(|effect| effect.value.is_none())) {

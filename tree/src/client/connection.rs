@@ -236,7 +236,7 @@ mod tests {
     fn reply_must_match_oldest_request_or_a_watch() {
         let (mut connection, _) = ClientConnection::start_handshake(0);
         connection.on_reply(0, RequestResult::Unknown);
-        let watch = Watch { path: Path::root(), reach: WatchScope::Node, values: false };
+        let watch = Watch { path: Path::root(), scope: WatchScope::Node, values: false };
         let query = Query::Watch { watch, after: None };
         connection
             .register_request(1, &Op::Read { query, level: ReadLevel::Local(Revision::ZERO) });

@@ -421,7 +421,7 @@ impl Watcher {
                 events.push(WatchEvent::State(
                     self.without_outdated_keys(revision, key_value.into_iter().collect()),
                 ));
-                match self.watch.reach {
+                match self.watch.scope {
                     WatchScope::Node => self.read_next_state_part(None, conn, out, events),
                     _ => self.read_next_state_part(
                         Some(StateRead::KeysBelow(None)),
@@ -470,7 +470,7 @@ impl Watcher {
 
     /// The part of the current state that the watch reads first.
     const fn first_state_read(&self) -> StateRead {
-        match self.watch.reach {
+        match self.watch.scope {
             WatchScope::Node | WatchScope::Subtree => StateRead::WatchedKey,
             WatchScope::Children => StateRead::KeysBelow(None),
         }
@@ -557,7 +557,7 @@ impl Watcher {
             Some(StateRead::WatchedKey) => Some(Query::Get { path }),
             Some(StateRead::KeysBelow(after)) => Some(Query::PartialList {
                 path,
-                recursive: self.watch.reach == WatchScope::Subtree,
+                recursive: self.watch.scope == WatchScope::Subtree,
                 after,
                 limit: MAX_KEYS_PER_PAGE,
                 with_values: self.watch.values && !self.needs_names,

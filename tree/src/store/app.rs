@@ -52,7 +52,8 @@ impl Application for Store {
     type LeaderState = ExpiryState;
     type Keepalives = Keepalives;
     // Includes the caller, so that nobody gets the result of another caller's copy of a command.
-    type CommandId = (CallerId, Attachment, u64);
+    /// A read-only connection has no attachment. It sends no commands, but its reads keep their order.
+    type CommandId = (CallerId, Option<Attachment>, u64);
 
     fn empty() -> Self {
         Self::default()
@@ -151,12 +152,12 @@ impl Application for Store {
 
     fn command_id(command: &[u8]) -> Option<Self::CommandId> {
         let seq = command::peek_session_seq(command)?;
-        Some((command::split_caller(command).0, seq.attachment, seq.sequence))
+        Some((command::split_caller(command).0, Some(seq.attachment), seq.sequence))
     }
 
     fn ordered_read(query: &Query) -> Option<Self::CommandId> {
         let (caller, Query::ZooKeeper(query)) = query.split_caller() else { return None };
-        Some((caller, query.attachment?, query.after_sequence))
+        Some((caller, query.attachment, query.after_sequence))
     }
 
     fn known_response(

@@ -92,7 +92,7 @@ fn a_changing_tree_is_listed_completely() {
     let mut service = Service::new(Limits::default(), RequestId::new(0));
     let (conn, _) = service.on_opened(now, IpAddr::V4(Ipv4Addr::LOCALHOST));
     let mut transport = FakeTransport { is_reading: true, ..FakeTransport::default() };
-    let watch = Watch { path: root, reach: WatchScope::Subtree, values: true };
+    let watch = Watch { path: root, scope: WatchScope::Subtree, values: true };
     // The watch starts at a revision whose changes are not stored any more, so it reads the whole
     // state.
     let mut watcher = Watcher::new(Config::new(1), watch, Some(Revision::ZERO), 7, now);

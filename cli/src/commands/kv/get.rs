@@ -72,7 +72,11 @@ pub(crate) fn run(args: &GetArgs) -> Result<(), Failure> {
     let read = client.get(&path, level);
     let read = read.map_err(|error| read_failure(&mut client, &path, level, error))?;
     let output = args.connect.output;
-    let age = if args.local && output == OutputFormat::Json { client.status()?.led } else { None };
+    let age = if args.local && output == OutputFormat::Json {
+        client.status()?.since_leader_contact
+    } else {
+        None
+    };
     print_read(read, &path, age, output, !args.no_newline)
 }
 

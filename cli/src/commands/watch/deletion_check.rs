@@ -95,7 +95,7 @@ mod tests {
         let options = Options::new(&silent_node.local_addr().unwrap().to_string()).unwrap();
         let (sender, result) = channel();
         thread::spawn(move || {
-            let watch = Watch { path: Path::root(), reach: WatchScope::Subtree, values: true };
+            let watch = Watch { path: Path::root(), scope: WatchScope::Subtree, values: true };
             let stream = WatchStream::open(options.clone(), watch, None).unwrap();
             let check = DeletionCheck::new(options, MemberCache::new());
             sender.send(check.deleted_among(vec![Path::parse("gone").unwrap()], &stream)).unwrap();

@@ -83,7 +83,7 @@ pub(crate) fn run(args: &WatchArgs) -> Result<(), Failure> {
         (_, true) => WatchScope::Children,
         _ => WatchScope::Subtree,
     };
-    let watch = Watch { path: path.clone(), reach: scope, values: true };
+    let watch = Watch { path: path.clone(), scope, values: true };
     let from = if args.initial { Some(FOREIGN_POSITION) } else { args.from };
     let options = args.connect.options()?;
     let members = MemberCache::new();

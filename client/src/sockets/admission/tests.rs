@@ -129,7 +129,7 @@ fn every_kind_of_client_refuses_different_ensembles_at_once() {
     let session = Some(SessionOptions::new(LONG_TIMEOUT));
     let mut shared = SharedClient::start(ClientOptions { session, ..options.clone() }).unwrap();
     assert_refused(shared.set(&root, value()), &both);
-    let watch = Watch { path: root.clone(), reach: WatchScope::Node, values: false };
+    let watch = Watch { path: root.clone(), scope: WatchScope::Node, values: false };
     let mut stream = WatchStream::new(options.clone(), watch, None).unwrap();
     assert_refused(stream.next_within(LONG_TIMEOUT), &both);
     assert_refused(Lock::acquire(options, &root, value(), None), &both);

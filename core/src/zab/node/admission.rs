@@ -20,7 +20,7 @@ pub(super) fn admit_writes(
             RefuseReason::NoLeader
         } else if submission.body.len() > limits.command_bytes {
             RefuseReason::TooLarge
-        } else if !(cx.state.cfg.knows.0)(&submission.body) {
+        } else if !(cx.state.cfg.command_filter.0)(&submission.body) {
             RefuseReason::Unsupported
         } else if cx.state.is_request_queue_full()
             || cx.state.requests.write_bytes() >= limits.pending_bytes

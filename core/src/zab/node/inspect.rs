@@ -80,9 +80,9 @@ impl Node {
             membership,
             log_bytes: state.log.bytes(),
             waiting: state.requests.len(),
-            led: None,
-            longest_turn: Micros::new(0),
-            strays: Vec::new(),
+            since_leader_contact: None,
+            longest_iteration: Micros::new(0),
+            misaddressed_votes: Vec::new(),
             followers,
             obstacles: self.health_issues(),
         }
@@ -248,6 +248,7 @@ impl Node {
         self.state.requests.write_bytes()
     }
 
+    /// The number of writes of this node's clients that have no result yet.
     pub fn pending_write_count(&self) -> usize {
         self.state.requests.write_count()
     }
@@ -280,6 +281,7 @@ impl Node {
         self.state.checkpointer.on_apply_cost(entry_bytes, cost);
     }
 
+    /// The limits with which the node was configured.
     pub fn limits(&self) -> &Limits {
         &self.state.cfg.limits
     }

@@ -15,7 +15,7 @@ use crate::types::{Epoch, Instant, Now, WallTime};
 use crate::zab::config::Config;
 use crate::zab::context::{Context, Transition};
 use crate::zab::error::{HaltReason, RestoreError};
-use crate::zab::event::{Actions, Event, NodeEvent};
+use crate::zab::event::{Actions, NodeEvent};
 use crate::zab::history::entry::Entry;
 use crate::zab::history::log::Log;
 use crate::zab::history::record::RecoveredState;
@@ -155,7 +155,7 @@ impl Node {
         cx.trim_memory_log(|| self.role.sent_to_all());
     }
 
-    /// The time at which the node needs the next [`Event::Tick`]. Earlier ticks are harmless.
+    /// The time at which the node needs the next [`Event::Tick`](crate::Event::Tick). Earlier ticks are harmless.
     pub fn deadline(&self) -> Option<Instant> {
         let state = &self.state;
         if matches!(self.role, Role::Halted) {

@@ -56,7 +56,7 @@ mod tests {
         let mut out = Actions::new();
         // Replay protection counts the datagrams that a node sends, which makes equivalent nodes
         // differ. So the search turns replay protection off.
-        let config = Config { unstamped: true, ..Config::new(node) };
+        let config = Config { disables_replay_guard: true, ..Config::new(node) };
         let node = Node::restore(config, recovered, 1, clock_at_seconds(start), &mut out);
         let mut node = node.expect("an empty disk is good");
         node.handle(clock_at_seconds(start + 1), Event::Tick, &mut out);

@@ -154,7 +154,7 @@ fn partial_listings() -> [Op; 2] {
 }
 
 fn watch_op(scope: WatchScope, after: Option<Revision>) -> Op {
-    let watch = Watch { path: path("a"), reach: scope, values: after.is_some() };
+    let watch = Watch { path: path("a"), scope, values: after.is_some() };
     Op::Read { query: Query::Watch { watch, after }, level: ReadLevel::Local(Revision::ZERO) }
 }
 
@@ -326,9 +326,9 @@ fn status_results() -> [RequestResult<Response>; 4] {
             membership: membership(txid(1), Some(5)),
             log_bytes: 1000,
             waiting: 2,
-            led: Some(Micros::new(40)),
-            longest_turn: Micros::new(300),
-            strays: vec![MisaddressedVotes {
+            since_leader_contact: Some(Micros::new(40)),
+            longest_iteration: Micros::new(300),
+            misaddressed_votes: vec![MisaddressedVotes {
                 node: NodeId::new(3),
                 from: "10.0.0.9:5".into(),
                 votes: 2,

@@ -148,13 +148,17 @@ impl MetricsWriter {
         }
         let help = "The revision of the node's state. It grows with each write.";
         self.write_gauge("zabkeeper_revision", help, status.revision.get());
-        if let Some(state_age) = status.led {
+        if let Some(state_age) = status.since_leader_contact {
             let help = "Time since the node last heard a leader while it was up to date. Local reads \
                         may miss the writes of this period.";
             self.write_gauge("zabkeeper_state_age_seconds", help, to_seconds(state_age));
         }
         let help = "The longest turn of the event loop in the last 10 to 20 s. Nothing is answered meanwhile.";
-        self.write_gauge("zabkeeper_turn_longest_seconds", help, to_seconds(status.longest_turn));
+        self.write_gauge(
+            "zabkeeper_turn_longest_seconds",
+            help,
+            to_seconds(status.longest_iteration),
+        );
     }
 
     fn write_members(&mut self, status: &Status) {

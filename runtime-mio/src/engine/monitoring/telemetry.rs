@@ -265,8 +265,8 @@ impl Telemetry {
             member.is_none_or(|member| member.election_addr() != entry.from)
         });
         Status {
-            longest_turn: self.longest_iteration(),
-            strays: misaddressed,
+            longest_iteration: self.longest_iteration(),
+            misaddressed_votes: misaddressed,
             membership,
             ..status
         }

@@ -70,8 +70,8 @@ fn read(rng: &mut Rng, query: Query) -> Op {
 
 pub(super) fn random_watch(rng: &mut Rng, log: &GlobalLog) -> Op {
     let path = if rng.chance(100_000) { Path::root() } else { readable_path(rng) };
-    let reach = *rng.pick(&[WatchScope::Node, WatchScope::Children, WatchScope::Subtree]);
-    let watch = Watch { path, reach, values: rng.chance(700_000) };
+    let scope = *rng.pick(&[WatchScope::Node, WatchScope::Children, WatchScope::Subtree]);
+    let watch = Watch { path, scope, values: rng.chance(700_000) };
     let last = log.last_committed().revision.get();
     let after = rng.chance(400_000).then(|| Revision::new(last.saturating_sub(rng.below(20))));
     read(rng, Query::Watch { watch, after })

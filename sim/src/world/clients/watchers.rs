@@ -25,7 +25,7 @@ impl World {
             let mut rng = self.clients.client_rng(client);
             let (path, scope) = WATCHED_PATHS[rng.below(WATCHED_PATHS.len() as u64) as usize];
             let path = Path::parse(path).expect("it is a path");
-            let watch = Watch { path, reach: scope, values: rng.chance(500_000) };
+            let watch = Watch { path, scope, values: rng.chance(500_000) };
             let after = rng.chance(700_000).then_some(Revision::ZERO);
             let endpoints: Vec<NodeId> = (1..=self.plan.machine_count()).map(NodeId::new).collect();
             let at = rng.below(self.plan.options.duration.max(1));

@@ -159,7 +159,7 @@ fn session_that_cannot_open_ends_its_writes_before_their_deadlines() {
 
 #[test]
 fn watch_reports_refused_credentials_and_pauses() {
-    let watch = Watch { path: path("a"), reach: WatchScope::Node, values: false };
+    let watch = Watch { path: path("a"), scope: WatchScope::Node, values: false };
     let mut watcher = Watcher::new(Config::new(1), watch, None, 7, ms(0));
     let (mut out, mut events) = (Vec::new(), Vec::new());
     watcher.handle(ms(0), Event::Tick, &mut out, &mut events);

@@ -180,7 +180,7 @@ fn a_session_ends_with_its_ensemble() {
 /// Resumes a watch from revision 60 of the first ensemble, at a node with the given ensemble and
 /// revision 5. Returns the reports and the new position.
 fn resume_watch(ensemble: NodeEnsemble) -> (Vec<WatchEvent>, Option<Position>) {
-    let watch = Watch { path: path("a"), reach: WatchScope::Node, values: true };
+    let watch = Watch { path: path("a"), scope: WatchScope::Node, values: true };
     let position = Position::new(Revision::new(60), Some(ClusterId::new(1)));
     let mut watcher = Watcher::resume(Config::new(1), watch, position, 7, ms(0));
     let mut out = Vec::new();
@@ -204,7 +204,7 @@ fn a_watch_restarts_in_another_ensemble() {
         [WatchEvent::Lost(Revision::new(5)), WatchEvent::State(vec![]), WatchEvent::Whole]
     );
     assert_eq!(position, Some(Position::new(Revision::new(5), Some(ClusterId::new(2)))));
-    let watch = Watch { path: path("a"), reach: WatchScope::Node, values: true };
+    let watch = Watch { path: path("a"), scope: WatchScope::Node, values: true };
     let mut watcher = Watcher::new(Config::new(1), watch, None, 7, ms(0));
     let mut out = Vec::new();
     let mut events = Vec::new();

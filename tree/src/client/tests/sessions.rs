@@ -321,7 +321,7 @@ fn expired_unsent_writes_are_dropped() {
 
 #[test]
 fn watch_events_are_not_mistaken_for_replies() {
-    let watch = Watch { path: path("a"), reach: WatchScope::Node, values: true };
+    let watch = Watch { path: path("a"), scope: WatchScope::Node, values: true };
     let queries = [Query::Watch { watch, after: None }, Query::Get { path: path("b") }];
     let mut client = AnyClient::new(Config::new(1), None, 7, ms(0));
     let mut out = Vec::new();

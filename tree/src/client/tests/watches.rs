@@ -18,7 +18,7 @@ fn key_value(text: &str) -> KeyValue {
 
 #[test]
 fn current_state_omits_protected_keys_and_continues_after_them() {
-    let watch = Watch { path: path("a"), reach: WatchScope::Children, values: true };
+    let watch = Watch { path: path("a"), scope: WatchScope::Children, values: true };
     let mut watcher = Watcher::new(Config::new(1), watch, Some(Revision::new(1)), 7, ms(0));
     let conn = ConnId::new(1);
     let (mut out, mut events) = (Vec::new(), Vec::new());
@@ -44,7 +44,7 @@ fn current_state_omits_protected_keys_and_continues_after_them() {
 
 #[test]
 fn watch_reports_missed_changes_before_state_is_complete() {
-    let watch = Watch { path: path("a"), reach: WatchScope::Subtree, values: true };
+    let watch = Watch { path: path("a"), scope: WatchScope::Subtree, values: true };
     let mut watcher = Watcher::new(Config::new(1), watch, Some(Revision::new(1)), 7, ms(0));
     let conn = ConnId::new(1);
     let page = |text: &str, more| Response::List(Some(Page { nodes: vec![key_value(text)], more }));
@@ -80,7 +80,7 @@ fn watch_reports_missed_changes_before_state_is_complete() {
 /// Gives a watch that lists the names first these replies, where `None` breaks the connection.
 /// Returns its events, and for each page that it has requested whether it wanted values.
 fn list_names(replies: Vec<Option<(u64, Response)>>) -> (Vec<WatchEvent>, Vec<bool>) {
-    let watch = Watch { path: path("a"), reach: WatchScope::Children, values: true };
+    let watch = Watch { path: path("a"), scope: WatchScope::Children, values: true };
     let mut watcher = Watcher::new(Config::new(2), watch, None, 7, ms(0));
     watcher.list_names_first();
     let (mut out, mut events) = (Vec::new(), Vec::new());
@@ -142,7 +142,7 @@ fn a_listing_of_names_neither_causes_a_gap_nor_hides_one() {
 
 #[test]
 fn a_watch_stays_at_a_node_that_transfers_a_large_reply() {
-    let watch = Watch { path: path("a"), reach: WatchScope::Subtree, values: true };
+    let watch = Watch { path: path("a"), scope: WatchScope::Subtree, values: true };
     let mut watcher = Watcher::new(Config::new(1), watch, None, 7, ms(0));
     let conn = ConnId::new(1);
     let closes_conn = |watcher: &mut Watcher, at, event| {
@@ -159,7 +159,7 @@ fn a_watch_stays_at_a_node_that_transfers_a_large_reply() {
 
 #[test]
 fn watch_connect_timeout_grows_for_slow_nodes() {
-    let watch = Watch { path: path("a"), reach: WatchScope::Subtree, values: true };
+    let watch = Watch { path: path("a"), scope: WatchScope::Subtree, values: true };
     let mut watcher = Watcher::new(Config::new(1), watch, None, 7, ms(0));
     let mut now = ms(0);
     let mut timeouts_ms = Vec::new();
@@ -184,7 +184,7 @@ impl ResumedWatch {
     const LOCAL: ReadLevel = ReadLevel::Local(Revision::new(5));
 
     fn new() -> Self {
-        let watch = Watch { path: path("a"), reach: WatchScope::Subtree, values: true };
+        let watch = Watch { path: path("a"), scope: WatchScope::Subtree, values: true };
         let watcher = Watcher::new(Config::new(1), watch, Some(Revision::new(5)), 7, ms(0));
         Self { watcher, conn: ConnId::new(0), events: Vec::new() }
     }

@@ -44,7 +44,7 @@ impl Protocol {
         matches!(self, Self::Native(watches) if watches.has_backlog())
     }
 
-    pub(crate) const fn has_zookeeper_session(&self) -> bool {
+    pub(crate) const fn has_zookeeper_handshake(&self) -> bool {
         matches!(self, Self::ZooKeeper(conn) if matches!(conn.stage, ZkStage::Established(_) | ZkStage::ReadOnly))
     }
 

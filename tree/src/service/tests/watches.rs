@@ -3,7 +3,7 @@
 use super::*;
 
 fn watch_at(text: &str, scope: WatchScope) -> Op {
-    let watch = Watch { path: path(text), reach: scope, values: true };
+    let watch = Watch { path: path(text), scope, values: true };
     Op::Read { query: Query::Watch { watch, after: None }, level: ReadLevel::Linearizable }
 }
 

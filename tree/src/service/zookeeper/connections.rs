@@ -61,7 +61,7 @@ impl Service {
     pub(in crate::service) fn close_zookeeper_conns_after_snapshot(&mut self) {
         mutant!(KeepConnectionOverSnapshot => return);
         let with_session =
-            self.conns.iter().filter(|(_, conn)| conn.protocol.has_zookeeper_session());
+            self.conns.iter().filter(|(_, conn)| conn.protocol.has_zookeeper_handshake());
         let conn_ids: Vec<ConnId> = with_session.map(|(conn_id, _)| conn_id).collect();
         for conn_id in conn_ids {
             self.abort_zookeeper_conn(conn_id, ClientFault::Unavailable);

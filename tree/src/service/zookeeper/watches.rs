@@ -186,5 +186,5 @@ fn watch_bytes(key: &Key) -> usize {
 }
 
 fn subtree_watch(key: &Key) -> Watch {
-    Watch { path: Path::from_key(key), reach: WatchScope::Subtree, values: false }
+    Watch { path: Path::from_key(key), scope: WatchScope::Subtree, values: false }
 }

@@ -1,4 +1,4 @@
-//! Tells the runtime which sessions have expired. Only the leader knows: in the log, an expiry looks
+//! Tells the runtime which sessions have expired. Only the leader command_filter: in the log, an expiry looks
 //! like any other end of a session.
 
 use super::keepalives::ExpiryState;

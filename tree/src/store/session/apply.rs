@@ -258,7 +258,7 @@ impl Store {
         &self,
         caller: CallerId,
         SessionSeq { attachment, sequence, first_unacked }: SessionSeq,
-        is_in_flight: impl Fn(&(CallerId, Attachment, u64)) -> bool,
+        is_in_flight: impl Fn(&(CallerId, Option<Attachment>, u64)) -> bool,
     ) -> Option<(Revision, Response)> {
         let roles = RoleChecker::new(caller);
         mutant!(StoredReplyToOtherUser: roles = RoleChecker::new(CallerId::Process));
@@ -272,7 +272,7 @@ impl Store {
         let previous = sequence - 1;
         let is_in_order = previous <= session.last_sequence
             || previous < first_unacked
-            || is_in_flight(&(caller, attachment, previous));
+            || is_in_flight(&(caller, Some(attachment), previous));
         (!is_in_order).then(|| (self.last_revision(), Response::Session(Err(SessionError::Gap))))
     }
 

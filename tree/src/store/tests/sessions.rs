@@ -69,7 +69,9 @@ fn out_of_order_command_is_answered_without_logging() {
         let command = Command::Sequenced(seq, Box::new(set("a", "2"))).encode();
         fixture
             .tree
-            .known_response(&command, |id| *id == (CallerId::Anonymous, attachment, in_flight))
+            .known_response(&command, |id| {
+                *id == (CallerId::Anonymous, Some(attachment), in_flight)
+            })
             .map(|(_, response)| response)
     };
     assert_eq!(known_response(2, 1, 0), None, "the previous command was applied");

@@ -23,7 +23,7 @@ fn write(tree: &mut Store, number: u64, key: &str, value: &str) {
 }
 
 fn watch(text: &str, scope: WatchScope) -> Watch {
-    Watch { path: path(text), reach: scope, values: true }
+    Watch { path: path(text), scope, values: true }
 }
 
 fn revisions(report: &WatchReport) -> Vec<u64> {

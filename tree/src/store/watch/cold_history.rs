@@ -190,7 +190,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn watch(key: &str, scope: WatchScope) -> Watch {
-        Watch { path: Path::parse(key).unwrap(), reach: scope, values: true }
+        Watch { path: Path::parse(key).unwrap(), scope, values: true }
     }
 
     fn change(key: &str, bytes: usize) -> Effect {
@@ -217,7 +217,7 @@ mod tests {
         let root = watch.path.to_key();
         let entries = cold.blocks_after(after).flat_map(|block| block.iter_after(after));
         let all = entries.flat_map(|entry| {
-            let covered = entry.effects.into_iter().filter(|it| watch.reach.covers(&root, &it.key));
+            let covered = entry.effects.into_iter().filter(|it| watch.scope.covers(&root, &it.key));
             covered.map(move |it| (entry.revision.get(), it.into_effect(true)))
         });
         (!cold.may_lack_changes(watch, after)).then(|| all.collect())
@@ -286,7 +286,7 @@ mod tests {
             }
             for (key, scope, after) in watches {
                 let watch = watch(&key, [WatchScope::Node, WatchScope::Children, WatchScope::Subtree][scope]);
-                let covered = |effect: &Effect| watch.reach.covers(&watch.path.to_key(), &effect.key);
+                let covered = |effect: &Effect| watch.scope.covers(&watch.path.to_key(), &effect.key);
                 let expected = all.iter().filter(|(revision, effect)| *revision > after && covered(effect));
                 let reported = reported_changes(&cold, &watch, after);
                 prop_assert!(reported.is_none_or(|reported| reported.iter().eq(expected)));

@@ -223,9 +223,9 @@ impl<T: Copy + Ord> WatchFanout<T> {
     /// Ends the watches that waited for a key, but may not read it. Their clients set them again,
     /// and are refused.
     fn end_public_watches_on(&mut self, path: Path, revision: Revision) {
-        let mut watch = Watch { path, reach: WatchScope::Node, values: false };
-        for reach in [WatchScope::Node, WatchScope::Children, WatchScope::Subtree] {
-            watch.reach = reach;
+        let mut watch = Watch { path, scope: WatchScope::Node, values: false };
+        for scope in [WatchScope::Node, WatchScope::Children, WatchScope::Subtree] {
+            watch.scope = scope;
             for id in self.index.watchers_like(&watch) {
                 if let Some(topic) = self.topics.get_mut(&id).filter(|it| !it.bypasses_acls) {
                     self.bytes -= topic.clear();

@@ -270,7 +270,7 @@ impl History {
             scanned += entry.effects.len();
             let mut effects = Vec::new();
             for effect in
-                entry.effects.into_iter().filter(|it| watch.reach.covers(&subtree, &it.key))
+                entry.effects.into_iter().filter(|it| watch.scope.covers(&subtree, &it.key))
             {
                 match visibility(entry.revision, &effect) {
                     Visibility::Reported => effects.push(effect.into_effect(watch.values)),

@@ -37,7 +37,7 @@ impl<T: Copy + Ord> WatchIndex<T> {
     /// Adds a watch.
     pub fn add(&mut self, watch: &Watch, watcher: T) {
         let watchers =
-            self.by_key.entry(watch.path.to_key()).or_default().entry(watch.reach).or_default();
+            self.by_key.entry(watch.path.to_key()).or_default().entry(watch.scope).or_default();
         self.len += usize::from(watchers.insert(watcher));
     }
 
@@ -45,10 +45,10 @@ impl<T: Copy + Ord> WatchIndex<T> {
     pub fn remove(&mut self, watch: &Watch, watcher: T) {
         let key = watch.path.to_key();
         let Some(by_scope) = self.by_key.get_mut(&key) else { return };
-        let Some(watchers) = by_scope.get_mut(&watch.reach) else { return };
+        let Some(watchers) = by_scope.get_mut(&watch.scope) else { return };
         self.len -= usize::from(watchers.remove(&watcher));
         if watchers.is_empty() {
-            by_scope.remove(&watch.reach);
+            by_scope.remove(&watch.scope);
         }
         if by_scope.is_empty() {
             self.by_key.remove(&key);
@@ -57,7 +57,7 @@ impl<T: Copy + Ord> WatchIndex<T> {
 
     /// Returns the watches with the same path and scope as `watch`.
     pub fn watchers_like(&self, watch: &Watch) -> impl Iterator<Item = T> {
-        let group = self.by_key.get(&watch.path.to_key()).and_then(|group| group.get(&watch.reach));
+        let group = self.by_key.get(&watch.path.to_key()).and_then(|group| group.get(&watch.scope));
         group.into_iter().flatten().copied()
     }
 
@@ -161,7 +161,7 @@ mod tests {
             let mut watches = WatchIndex::new();
             for (watcher, text) in watched.iter().enumerate() {
                 let path = Path::parse(text).unwrap();
-                watches.add(&Watch { path, reach: WatchScope::Subtree, values: false }, watcher);
+                watches.add(&Watch { path, scope: WatchScope::Subtree, values: false }, watcher);
             }
             let path = Path::parse(&text).unwrap();
             let is_ancestor = |other: &&String| path.starts_with(&Path::parse(other).unwrap());

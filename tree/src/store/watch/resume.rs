@@ -119,7 +119,7 @@ impl AuthorizedTree<'_, &Store> {
         }
         let stat = node.stat();
         let has_same_children = stat.created <= after && stat.children_changed <= after;
-        let is_top_unchanged = match watch.reach {
+        let is_top_unchanged = match watch.scope {
             WatchScope::Node => return stat.modified <= after,
             WatchScope::Children => has_same_children,
             WatchScope::Subtree => has_same_children && stat.modified <= after,
@@ -131,7 +131,7 @@ impl AuthorizedTree<'_, &Store> {
         for (examined, listed) in (1..).zip(descendants) {
             let Ok((key, Some(node))) = listed else { return false };
             let is_covered =
-                watch.reach == WatchScope::Subtree || parent_key(key) == Some(&*watched_key);
+                watch.scope == WatchScope::Subtree || parent_key(key) == Some(&*watched_key);
             if examined >= MAX_CHANGES_SCANNED_PER_RESPONSE
                 || is_covered && node.revisions().last_change > after
             {

@@ -87,7 +87,7 @@ fn expect_dropped(nodes: &TestEnsemble, to: usize, bytes: &[u8], counter: &str) 
     expect_count(&nodes[to], &format!("election_{counter}_total"), || {
         mailbox.send(bytes, &nodes[to].addr(Port::Election));
     });
-    assert_eq!(nodes[to].status().strays, [], "{counter}");
+    assert_eq!(nodes[to].status().misaddressed_votes, [], "{counter}");
     assert!(mailbox.is_empty(), "{counter}");
 }
 

@@ -157,7 +157,7 @@ fn copy_for_tests_stays_away_from_production() {
         copy_disk(source, target);
     }
     let state = || production.each_ref().map(|it| (it.node.status().accepted, members(it)));
-    let strays = || production.each_ref().map(|it| it.node.status().strays.len());
+    let strays = || production.each_ref().map(|it| it.node.status().misaddressed_votes.len());
     let before = state();
     // The log of the copy keeps the address of the third server, also after a restart.
     for _ in 0..2 {

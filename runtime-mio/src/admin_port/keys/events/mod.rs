@@ -31,8 +31,8 @@ pub(super) async fn get_watch(
     path: Path,
 ) -> Result<HttpResponse, HttpError> {
     request.params.allow_only(&["watch", "only", "initial", "from"])?;
-    let reach = if request.params.flag("only") { WatchScope::Node } else { WatchScope::Subtree };
-    let watch = Watch { path, reach, values: true };
+    let scope = if request.params.flag("only") { WatchScope::Node } else { WatchScope::Subtree };
+    let watch = Watch { path, scope, values: true };
     let start = parse_start(request)?;
     let streams = &request.state.streams;
     let slot = streams.acquire_slot()?;

@@ -13,7 +13,7 @@ fn get_at(level: ReadLevel) -> Op {
 }
 
 fn watch_history() -> Op {
-    let watch = Watch { path: path("a"), reach: WatchScope::Subtree, values: true };
+    let watch = Watch { path: path("a"), scope: WatchScope::Subtree, values: true };
     Op::Read { query: Query::Watch { watch, after: Some(Revision::ZERO) }, level: LOCAL }
 }
 

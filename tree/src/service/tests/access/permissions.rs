@@ -7,7 +7,7 @@ use crate::api::{
 use core::assert_matches;
 
 pub(super) fn watch_op(key: &str) -> Op {
-    let watch = Watch { path: path(key), reach: WatchScope::Subtree, values: true };
+    let watch = Watch { path: path(key), scope: WatchScope::Subtree, values: true };
     Op::Read { query: Query::Watch { watch, after: None }, level: ReadLevel::Linearizable }
 }
 

@@ -200,7 +200,7 @@ fn native_requests() -> Vec<(String, Op)> {
     let value = Payload::from(b"x".as_slice());
     let (recursive, limit, with_values) = (true, 100, true);
     let attachment = Attachment { session: SessionId::new(1), since: Revision::new(1) };
-    let watch = Watch { path: path("read"), reach: WatchScope::Subtree, values: true };
+    let watch = Watch { path: path("read"), scope: WatchScope::Subtree, values: true };
     let queries = [
         ("list", Query::List { path: path("read"), recursive, after: None, limit, with_values }),
         ("get", Query::Get { path: path("read") }),

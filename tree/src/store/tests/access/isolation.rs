@@ -423,7 +423,7 @@ fn check_isolation((grants, actions): (Vec<Grant>, Vec<Action>)) -> TestCaseResu
                     stores = changed;
                 }
                 for top in core::iter::successors(path.parent(), Path::parent) {
-                    let watch = Watch { path: top, reach: WatchScope::Subtree, values: true };
+                    let watch = Watch { path: top, scope: WatchScope::Subtree, values: true };
                     subject.read(&stores[0], &Query::Watch { watch, after: Some(now) })?;
                 }
             }

@@ -177,7 +177,10 @@ fn copies_of_a_command_from_different_callers_are_not_merged() {
     let session = fixture.open_as(alice, open_native(SECRET));
     let id_of =
         |caller| Store::command_id(&sent_by(caller, sequenced(session, 1, set("a", ""))).encode());
-    assert_eq!([alice, bob].map(id_of), [alice, bob].map(|caller| Some((caller, session, 1))));
+    assert_eq!(
+        [alice, bob].map(id_of),
+        [alice, bob].map(|caller| Some((caller, Some(session), 1)))
+    );
 }
 
 #[test]

@@ -266,8 +266,8 @@ fn access_query() -> impl Strategy<Value = AccessQuery> {
 
 pub(super) fn query(sessions: &Sessions) -> BoxedStrategy<Query> {
     let list = (any_path(), any::<bool>(), option::of(any_path()), 1..9u32, any::<bool>());
-    let reach = select(&[WatchScope::Node, WatchScope::Children, WatchScope::Subtree][..]);
-    let watch = (any_path(), reach).prop_map(|(path, reach)| Watch { path, reach, values: true });
+    let scope = select(&[WatchScope::Node, WatchScope::Children, WatchScope::Subtree][..]);
+    let watch = (any_path(), scope).prop_map(|(path, scope)| Watch { path, scope, values: true });
     let revision = (0..40u64).prop_map(Revision::new);
     let to_zk_query = |(attachment, read)| {
         let ids = ZkIds::default();

@@ -125,7 +125,7 @@ fn operations_on_a_subtree_check_its_inner_nodes() {
 #[test]
 fn native_watches_omit_unreadable_keys() {
     let mut fixture = ZkFixture::new();
-    let watch = Watch { path: Path::root(), reach: WatchScope::Subtree, values: true };
+    let watch = Watch { path: Path::root(), scope: WatchScope::Subtree, values: true };
     let mut fanout = WatchFanout::default();
     let topic = fanout.add(&watch, 0);
     fixture.ids = user_ids("alice");
@@ -155,13 +155,13 @@ fn resumed_watch_does_not_reveal_when_an_unreadable_key_changed() {
     let status = |text| {
         resume_watch(
             &fixture,
-            Watch { path: path(text), reach: WatchScope::Node, values: false },
+            Watch { path: path(text), scope: WatchScope::Node, values: false },
             after,
         )
         .status
     };
     assert_eq!(status("open"), WatchStatus::Live);
-    let watch = Watch { path: path("secret"), reach: WatchScope::Node, values: false };
+    let watch = Watch { path: path("secret"), scope: WatchScope::Node, values: false };
     for after in [None, Some(Revision::new(after))] {
         let query = Query::Watch { watch: watch.clone(), after };
         assert_eq!(fixture.base.tree.query(&query), Response::PermissionDenied);

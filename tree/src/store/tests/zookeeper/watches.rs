@@ -21,7 +21,7 @@ use zabkeeper_core::types::Revision;
 type Versions = BTreeMap<Path, u64>;
 
 pub(super) fn subtree(text: &str) -> Watch {
-    Watch { path: path(text), reach: WatchScope::Subtree, values: true }
+    Watch { path: path(text), scope: WatchScope::Subtree, values: true }
 }
 
 pub(super) fn resume(
@@ -144,7 +144,7 @@ fn arb_op() -> impl Strategy<Value = ZkOp> {
 fn arb_watch() -> impl Strategy<Value = Watch> {
     let scopes = [WatchScope::Node, WatchScope::Children, WatchScope::Subtree, WatchScope::Subtree];
     (prop::sample::select(&["", "a", "a/b"][..]), prop::sample::select(scopes.to_vec()))
-        .prop_map(|(text, reach)| Watch { reach, ..subtree(text) })
+        .prop_map(|(text, scope)| Watch { scope, ..subtree(text) })
 }
 
 /// What a caller finds by getting and listing from the watched key downwards. `None` if it may not
@@ -155,7 +155,7 @@ fn readable_state(tree: &Store, is_admin: bool, watch: &Watch) -> Option<Version
         let above = core::iter::successors(Some(key.clone()), Path::parent);
         !above.take_while(|it| it.starts_with(&watch.path)).any(|it| is_hidden(&it))
     };
-    let is_watched = |key: &Path| watch.reach.covers(&watch.path.to_key(), &key.to_key());
+    let is_watched = |key: &Path| watch.scope.covers(&watch.path.to_key(), &key.to_key());
     let keys = tree.list(&Path::root(), true, None, u32::MAX, false).unwrap().nodes.into_iter();
     let keys = keys.filter(|it| is_watched(&it.path) && is_reachable(&it.path));
     (!is_hidden(&watch.path)).then(|| keys.map(|it| (it.path, it.stat.version)).collect())
