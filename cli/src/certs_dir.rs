@@ -4,9 +4,7 @@ use crate::exit::{Failure, OTHER_FAILURE};
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use zabkeeper_runtime_mio::certs::{
-    Authority, CA_FILE, CA_KEY_FILE, CertsError, StagedFile, Subject,
-};
+use zabkeeper_server::certs::{Authority, CA_FILE, CA_KEY_FILE, CertsError, StagedFile, Subject};
 
 /// The file with the token, in a client's directory.
 pub(crate) const TOKEN_FILE: &str = "token";

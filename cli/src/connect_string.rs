@@ -1,6 +1,6 @@
 //! The addresses of servers of ZooKeeper's protocol: `HOST:PORT[,HOST:PORT][/chroot]`.
 
-use zabkeeper_runtime_mio::client::endpoint_list;
+use zabkeeper_client::endpoint_list;
 
 const DEFAULT_PORT: u16 = 2181;
 

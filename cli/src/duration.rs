@@ -1,3 +1,3 @@
 //! The parsers for options that take a duration.
 
-pub(crate) use zabkeeper_runtime_mio::formats::duration::*;
+pub(crate) use zabkeeper_server::formats::duration::*;

@@ -4,8 +4,8 @@ use crate::output;
 use std::path::Path;
 use std::process::ExitCode;
 use std::{fmt, io};
+use zabkeeper_client::ClientError;
 use zabkeeper_core::types::RefuseReason;
-use zabkeeper_runtime_mio::client::ClientError;
 pub(crate) use zabkeeper_runtime_mio::exit_code::{
     INCOMPATIBLE, NOT_EXECUTED, OTHER_FAILURE, OUTCOME_UNKNOWN, OUTPUT_FAILED, REFUSED, USAGE_ERROR,
 };

@@ -3,9 +3,9 @@
 use crate::exit::{Failure, INCOMPATIBLE, NOT_EXECUTED, OUTCOME_UNKNOWN, REFUSED, USAGE_ERROR};
 use crate::options::ConnectOptions;
 use crate::output::{self, printable};
+use zabkeeper_client::{Client, ClientError, Listing, Operations, Written};
 use zabkeeper_core::types::ReadLevel;
-use zabkeeper_runtime_mio::client::{Client, ClientError, Listing, Operations, Written};
-pub(super) use zabkeeper_runtime_mio::formats::parse_key;
+pub(super) use zabkeeper_server::formats::parse_key;
 use zabkeeper_tree::api::{Path, RejectReason};
 
 /// Parses the key of a listing. A `/` at its end is ignored, because some users type it to mean

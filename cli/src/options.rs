@@ -15,10 +15,10 @@ use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::time::Duration;
+use zabkeeper_client::parts::Connector;
+use zabkeeper_client::{Client, Options, Tls, endpoint_list};
 use zabkeeper_core::types::{Micros, ReadLevel, Revision};
-use zabkeeper_runtime_mio::admin_port::read_undelete_token;
-use zabkeeper_runtime_mio::client::parts::Connector;
-use zabkeeper_runtime_mio::client::{Client, Options, Tls, endpoint_list};
+use zabkeeper_server::admin_port::read_undelete_token;
 
 pub(crate) const ENDPOINTS_ENV_VAR: &str = "ZABKEEPER_ENDPOINTS";
 pub(crate) const CONFIG_ENV_VAR: &str = "ZABKEEPER_CONFIG";

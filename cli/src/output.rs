@@ -5,11 +5,11 @@ use std::fmt;
 use std::io::{self, Write};
 use std::time::Duration;
 use zabkeeper_core::types::Revision;
-pub(crate) use zabkeeper_runtime_mio::formats::escape::{
+pub(crate) use zabkeeper_server::formats::escape::{
     escape_controls, escape_for_terminal, escape_json, excerpt, printable, shorten,
 };
-use zabkeeper_runtime_mio::formats::json::write_json;
-pub(crate) use zabkeeper_runtime_mio::formats::json::{
+use zabkeeper_server::formats::json::write_json;
+pub(crate) use zabkeeper_server::formats::json::{
     insert_has_acl, insert_value, key_json, listed_key_json, permission_letters,
 };
 use zabkeeper_tree::api::Stat;

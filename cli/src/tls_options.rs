@@ -4,7 +4,7 @@ use crate::env;
 use crate::exit::Failure;
 use clap::Args;
 use std::path::PathBuf;
-use zabkeeper_runtime_mio::client::Tls;
+use zabkeeper_client::Tls;
 
 pub(crate) const TLS_ENV_VAR: &str = Tls::DIR_VARIABLE;
 const SERVER_NAME_ENV_VAR: &str = "ZABKEEPER_TLS_SERVER_NAME";

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
-use zabkeeper_runtime_mio::client::ClientError;
+use zabkeeper_client::ClientError;
 use zabkeeper_tree::store::MAX_VALUE_BYTES;
 
 #[derive(Clone, Debug)]

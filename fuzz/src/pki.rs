@@ -1,8 +1,8 @@
 //! Certificates and keys. Each process generates its own, so that the corpus contains no key.
 
 use std::sync::LazyLock;
-use zabkeeper_runtime_mio::certs::{Authority, Credentials, Validity};
 use zabkeeper_runtime_mio::tls::{NodeTls, TlsConfig};
+use zabkeeper_server::certs::{Authority, Credentials, Validity};
 
 pub(crate) const ENSEMBLE: &str = "main";
 pub(crate) const USER: &str = "billing";

@@ -15,7 +15,7 @@ pub(crate) const PREVIOUS_RELEASE: &str = "0.11.0";
 
 /// Describes the problem, with its remedy, if a node's `release` is too old for this build's ensemble.
 /// A node that names no release proves nothing.
-pub(crate) fn describe_outdated_release(release: &str) -> Option<String> {
+pub fn describe_outdated_release(release: &str) -> Option<String> {
     let major_and_minor = |version: &str| {
         let mut numbers = version.split('.').map(|number| number.parse::<u32>().ok());
         Some((numbers.next()??, numbers.next()??))

@@ -15,7 +15,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Clones share the patterns, and the addresses of the names.
 #[derive(Clone, Debug)]
-pub(crate) struct HostFilter {
+pub struct HostFilter {
     patterns: Arc<Mutex<Vec<HostPattern>>>,
     names: Arc<Mutex<BTreeMap<String, ResolvedName>>>,
 }
@@ -35,7 +35,7 @@ impl HostFilter {
     }
 
     /// Removes one occurrence of each pattern in `old`, since the operator may have listed it too.
-    pub(crate) fn replace(&self, old: &[HostPattern], new: &[HostPattern]) {
+    pub fn replace(&self, old: &[HostPattern], new: &[HostPattern]) {
         let mut patterns = self.patterns.lock().unwrap_or_else(PoisonError::into_inner);
         for pattern in old {
             if let Some(index) = patterns.iter().position(|known| known == pattern) {

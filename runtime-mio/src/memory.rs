@@ -10,20 +10,20 @@ const CLIENT_MEMORY_DIVISOR: u64 = 8;
 
 /// The most memory that the buffers of clients may have, and likewise their watches. `None` if the
 /// size of the memory is unknown.
-pub(crate) fn client_share_bytes() -> Option<usize> {
+pub fn client_share_bytes() -> Option<usize> {
     Some(usize::try_from(memory_limit_bytes()? / CLIENT_MEMORY_DIVISOR).unwrap_or(usize::MAX))
 }
 
 /// The default of a budget for clients, which a node's start lowers to the share. It exceeds the
 /// share by one byte, so that a program which assigns exactly the share counts as setting it. The
 /// released fields are plain numbers, so nothing else can show such an assignment.
-pub(crate) fn default_budget_bytes(min_bytes: usize) -> usize {
+pub fn default_budget_bytes(min_bytes: usize) -> usize {
     client_share_bytes().unwrap_or(0).saturating_add(1).max(min_bytes)
 }
 
 /// Bytes of memory that this process may use: the minimum of the machine's memory, the limits of
 /// its control groups, and its own limits.
-pub(crate) fn memory_limit_bytes() -> Option<u64> {
+pub fn memory_limit_bytes() -> Option<u64> {
     let rlimits = [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current);
     let machine_memory =
         fs::read_to_string("/proc/meminfo").ok().and_then(|text| parse_mem_total(&text));

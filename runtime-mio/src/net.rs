@@ -23,7 +23,7 @@ pub(crate) enum PortClass {
 
 /// Sends `request` to a message port, and passes the first frame of the reply to `decode`.
 /// `timeout` applies to the name lookup, to each address of the name, and to the reply.
-pub(crate) fn exchange_with_peer<T>(
+pub fn exchange_with_peer<T>(
     connector: &Connector,
     address: &str,
     request: &[u8],

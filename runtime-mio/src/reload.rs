@@ -11,7 +11,7 @@ const REMINDER_INTERVAL: Duration = Duration::from_hours(1);
 
 /// Starts a thread that calls `reload` after `interval`, and again after each interval that it
 /// returns. The thread ends when it returns `None`.
-pub(crate) fn spawn_reloader(
+pub fn spawn_reloader(
     name: &str,
     interval: Duration,
     mut reload: impl FnMut() -> Option<Duration> + Send + 'static,
@@ -29,14 +29,14 @@ pub(crate) fn spawn_reloader(
 /// The refused reloads of some files. The node keeps running with their previous contents, so
 /// without a report, the mistake would show only at its next start.
 #[derive(Default)]
-pub(crate) struct ReloadFailures {
+pub struct ReloadFailures {
     count: AtomicU64,
     reminder: Mutex<Reminder>,
 }
 
 impl ReloadFailures {
     /// Records the result of a reload, and logs a new `problem`.
-    pub(crate) fn record(&self, problem: Option<String>) {
+    pub fn record(&self, problem: Option<String>) {
         self.count.fetch_add(u64::from(problem.is_some()), Ordering::Relaxed);
         // The event loop takes this lock, so it must not be held while the log is slow.
         let due = self.lock().due_text(problem, Instant::now()).map(str::to_owned);
@@ -45,12 +45,12 @@ impl ReloadFailures {
         }
     }
 
-    pub(crate) fn count(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
 
     /// The problem of the latest reload.
-    pub(crate) fn current(&self) -> Option<String> {
+    pub fn current(&self) -> Option<String> {
         self.lock().text.clone()
     }
 
@@ -61,13 +61,13 @@ impl ReloadFailures {
 
 /// A warning that is logged when it appears or changes, and then once per [`REMINDER_INTERVAL`].
 #[derive(Default)]
-pub(crate) struct Reminder {
+pub struct Reminder {
     text: Option<String>,
     logged_at: Option<Instant>,
 }
 
 impl Reminder {
-    pub(crate) fn update(&mut self, text: Option<String>) {
+    pub fn update(&mut self, text: Option<String>) {
         if let Some(text) = self.due_text(text, Instant::now()) {
             log::warn!("{text}");
         }

@@ -1,7 +1,7 @@
 //! Runs an ensemble of three nodes in one program, on free loopback ports. Writes through one node,
 //! reads through another, and stops all nodes.
 //!
-//! Run it with `cargo run -p zabkeeper-runtime-mio --example embedded`.
+//! Run it with `cargo run -p zabkeeper-server --example embedded`.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use zabkeeper_core::types::{NodeId, ReadLevel};
 use zabkeeper_core::zab::{Member, Membership};
 use zabkeeper_runtime_mio::config::ServerOptions;
-use zabkeeper_runtime_mio::server::{ExitReason, Server, Sockets};
+use zabkeeper_server::{ExitReason, Server, Settings, Sockets};
 use zabkeeper_tree::api::{Command, Op, Path, Query, RequestResult, Response};
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -77,7 +77,7 @@ fn start_ensemble(dir: &DirPath, count: u32) -> Result<Vec<Server>, Box<dyn Erro
         let request_addr = node_sockets.request_addr()?.to_string();
         let data_dir = dir.join(id.to_string());
         let options = ServerOptions::new(id, Arc::clone(&membership), request_addr, data_dir);
-        servers.push(Server::start_bound(options, node_sockets)?);
+        servers.push(Server::start_bound(Settings::from(options), node_sockets)?);
     }
     Ok(servers)
 }

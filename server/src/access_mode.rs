@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use zabkeeper_tree::api::AccessMode;
 
 #[derive(Debug, Default)]
-pub(super) struct SharedAccessMode {
+pub(crate) struct SharedAccessMode {
     code: AtomicU8,
     has_caught_up: AtomicBool,
 }
 
 impl SharedAccessMode {
-    pub(super) fn store(&self, mode: AccessMode, is_up_to_date: bool) {
+    pub(crate) fn store(&self, mode: AccessMode, is_up_to_date: bool) {
         self.code.store(mode as u8, Ordering::Relaxed);
         if is_up_to_date {
             self.has_caught_up.store(true, Ordering::Release);
@@ -18,11 +18,11 @@ impl SharedAccessMode {
     }
 
     /// True if the node's state has been up to date at some time since its start.
-    pub(super) fn has_caught_up(&self) -> bool {
+    pub(crate) fn has_caught_up(&self) -> bool {
         self.has_caught_up.load(Ordering::Acquire)
     }
 
-    pub(super) fn load(&self) -> AccessMode {
+    pub(crate) fn load(&self) -> AccessMode {
         match self.code.load(Ordering::Relaxed) {
             code if code == AccessMode::Off as u8 => AccessMode::Off,
             code if code == AccessMode::LogOnly as u8 => AccessMode::LogOnly,

@@ -18,7 +18,7 @@ const SNAPSHOT_PART_BYTES: usize = 256 << 10;
 
 /// A request from another thread to begin, read or end a copy of the node's state.
 #[derive(Debug)]
-pub(super) enum CopyRequest {
+pub(crate) enum CopyRequest {
     /// The reply is `None` if another copy is being read.
     Begin(SyncSender<Option<CopyInfo>>),
     /// The reply is `None` if the copy is no longer valid.
@@ -32,28 +32,28 @@ pub(super) enum CopyRequest {
 }
 
 #[derive(Debug)]
-pub(super) struct CopyInfo {
-    pub(super) id: u64,
-    pub(super) position: Position,
-    pub(super) digest: Digest,
-    pub(super) feature_level: Version,
+pub(crate) struct CopyInfo {
+    pub(crate) id: u64,
+    pub(crate) position: Position,
+    pub(crate) digest: Digest,
+    pub(crate) feature_level: Version,
 }
 
 #[derive(Debug)]
-pub(super) struct CopyPart {
-    pub(super) items: Vec<SnapshotItem>,
-    pub(super) is_last: bool,
+pub(crate) struct CopyPart {
+    pub(crate) items: Vec<SnapshotItem>,
+    pub(crate) is_last: bool,
 }
 
 /// One copy for each purpose can be read at a time, so the history never blocks a user's backup.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum CopyPurpose {
+pub(crate) enum CopyPurpose {
     Backup,
     History,
 }
 
 #[derive(Debug)]
-pub(super) struct BackupTracker {
+pub(crate) struct BackupTracker {
     backup: CopySlot,
     history: CopySlot,
     history_expires_at: Option<Instant>,
@@ -71,7 +71,7 @@ impl Default for BackupTracker {
 }
 
 impl BackupTracker {
-    pub(super) fn handle_request(
+    pub(crate) fn handle_request(
         &mut self,
         replica: &mut Replica<Store>,
         now: Instant,
@@ -88,14 +88,14 @@ impl BackupTracker {
     }
 
     /// Needs no timer, because a copy only grows while the node is busy.
-    pub(super) fn end_unread_copy(&mut self, replica: &mut Replica<Store>, now: Instant) {
+    pub(crate) fn end_unread_copy(&mut self, replica: &mut Replica<Store>, now: Instant) {
         if self.history_expires_at.take_if(|at| *at <= now).is_some() {
             self.history.end_copy(replica);
         }
     }
 
     /// Invalidates the current copies, because a snapshot has replaced the state.
-    pub(super) const fn on_snapshot_installed(&mut self) {
+    pub(crate) const fn on_snapshot_installed(&mut self) {
         self.backup.current_copy_id = None;
         self.history.current_copy_id = None;
     }
@@ -169,10 +169,11 @@ impl CopySlot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::ServerConfig;
-    use crate::storage::{self, BootstrapConfig};
     use std::sync::mpsc::sync_channel;
     use zabkeeper_core::types::{BootToken, Incarnation, Now, WallTime};
+    use zabkeeper_runtime_mio::config::ServerConfig;
+    use zabkeeper_runtime_mio::storage;
+    use zabkeeper_runtime_mio::storage::BootstrapConfig;
 
     fn empty_replica(at: Instant) -> Replica<Store> {
         let host = r#"{"ElectionAddr": "a:1", "MessageAddr": "a:2", "RequestAddr": "a:3"}"#;

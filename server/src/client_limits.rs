@@ -1,9 +1,9 @@
 //! The limits that the clients of a node will meet on this machine.
 
-use super::client::zookeeper::budgets::MemorySettings;
-use super::start::service_limits;
-use crate::config::ServerOptions;
-use crate::engine::resources;
+use crate::client::zookeeper::budgets::MemorySettings;
+use crate::resources;
+use crate::settings::Settings;
+use crate::start::service_limits;
 use zabkeeper_core::types::{Micros, RequestId};
 use zabkeeper_tree::service::{Limits, Service};
 
@@ -35,16 +35,17 @@ pub struct ClientLimits {
 impl ClientLimits {
     /// Size of the largest list that a node with these options, or with the defaults, allows on the
     /// ZooKeeper port if it has enough memory.
-    pub fn max_list_bytes(options: Option<&ServerOptions>) -> usize {
-        let clients_bytes = options.and_then(ServerOptions::clients_bytes_setting);
+    pub fn max_list_bytes(settings: Option<&Settings>) -> usize {
+        let clients_bytes =
+            settings.and_then(|settings| settings.options().clients_bytes_setting());
         MemorySettings::new(clients_bytes, None).max_list_bytes()
     }
 
-    pub fn of(options: &ServerOptions) -> Self {
-        let configured = service_limits(options.node());
-        let zookeeper = options.zookeeper();
+    pub fn of(settings: &Settings) -> Self {
+        let configured = service_limits(settings.node());
+        let zookeeper = settings.zookeeper();
         let connections =
-            resources::fit_clients(max_clients(options), has_key_api(options), has_tls(options));
+            resources::fit_clients(max_clients(settings), has_key_api(settings), has_tls(settings));
         let configured_bytes = zookeeper.map_or(0, |port| port.watch_bytes);
         let watch_bytes = resources::fit_watch_bytes_to_host(configured_bytes);
         let zoo_cfg = zookeeper.and_then(|port| port.zoo_cfg.as_ref());
@@ -55,7 +56,7 @@ impl ClientLimits {
             connections_per_address: Service::new(limits, RequestId::new(0)).max_clients_per_addr(),
             fair_share: zoo_cfg.and_then(|zoo_cfg| zoo_cfg.fair_share),
             watches: watch_bytes / WATCH_BYTES,
-            lacks_descriptors: connections < wanted_clients(options),
+            lacks_descriptors: connections < wanted_clients(settings),
             lacks_memory: watch_bytes == resources::fit_watch_bytes_to_host(usize::MAX),
             leader_wait: sync_limit.unwrap_or_default().max(configured.leader_wait),
         }
@@ -63,25 +64,25 @@ impl ClientLimits {
 }
 
 /// `Limits.Clients`, or its default on this machine. A start lowers it if descriptors are scarce.
-pub(super) fn max_clients(options: &ServerOptions) -> usize {
+pub(crate) fn max_clients(settings: &Settings) -> usize {
     let possible =
-        resources::clients_with_spare_descriptors(has_key_api(options), has_tls(options));
-    wanted_clients(options).min(possible).max(options.node().net.clients)
+        resources::clients_with_spare_descriptors(has_key_api(settings), has_tls(settings));
+    wanted_clients(settings).min(possible).max(settings.node().net.clients)
 }
 
 /// The number of clients if descriptors were unlimited.
-fn wanted_clients(options: &ServerOptions) -> usize {
-    let net = &options.node().net;
-    if !options.derives_max_clients {
+fn wanted_clients(settings: &Settings) -> usize {
+    let net = &settings.node().net;
+    if !settings.derives_max_clients {
         return net.clients;
     }
     net.clients.max(resources::fit_client_memory_to_host(net) / BUFFER_BYTES_PER_CLIENT)
 }
 
-pub(super) fn has_key_api(options: &ServerOptions) -> bool {
-    options.admin().is_some_and(|admin| admin.has_key_api)
+pub(crate) fn has_key_api(settings: &Settings) -> bool {
+    settings.admin().is_some_and(|admin| admin.has_key_api)
 }
 
-fn has_tls(options: &ServerOptions) -> bool {
-    options.tls().is_some() || options.zookeeper().is_some_and(|port| port.tls.is_some())
+fn has_tls(settings: &Settings) -> bool {
+    settings.tls().is_some() || settings.zookeeper().is_some_and(|port| port.tls.is_some())
 }

@@ -1,27 +1,27 @@
 //! Connects the event loop to the clients of the tree, and to the threads that use its `Handle`.
 
-use super::backup::BackupTracker;
-use super::client::handler::ClientHandler;
-use super::context::Context;
-use super::gauges;
-use super::handle::LoopRequest;
-use super::server_lines::inventory::{NodeState, Usage};
-use super::shared::ServerShared;
-use crate::engine::frontend::Frontend;
-use crate::engine::port_handler::PortHandler;
-use crate::engine::ports::Port;
-use crate::engine::published::Readiness;
-use crate::metrics::Counter;
+use crate::backup_stream::BackupTracker;
+use crate::client::handler::ClientHandler;
+use crate::context::Context;
+use crate::gauges;
+use crate::handle::LoopRequest;
+use crate::published::Readiness;
+use crate::server_lines::inventory::{NodeState, Usage};
+use crate::shared::ServerShared;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Replica};
 use zabkeeper_core::types::{RequestId, SessionId};
 use zabkeeper_core::zab::Event;
+use zabkeeper_runtime_mio::metrics::Counter;
+use zabkeeper_runtime_mio::parts::Frontend;
+use zabkeeper_runtime_mio::parts::Port;
+use zabkeeper_runtime_mio::parts::PortHandler;
 use zabkeeper_tree::api::{Effect, Query, Refusal, RequestResult};
 use zabkeeper_tree::store::Store;
 
-pub(super) struct TreeFrontend {
+pub(crate) struct TreeFrontend {
     clients: ClientHandler,
     inbox: Receiver<LoopRequest>,
     backup: BackupTracker,
@@ -29,7 +29,7 @@ pub(super) struct TreeFrontend {
 }
 
 impl TreeFrontend {
-    pub(super) fn new(
+    pub(crate) fn new(
         clients: ClientHandler,
         inbox: Receiver<LoopRequest>,
         shared: Arc<ServerShared>,
@@ -73,7 +73,7 @@ impl TreeFrontend {
             }
             LoopRequest::BeginCheckpoint => {
                 cx.replica.request_checkpoint();
-                cx.pending_events.push_back(Event::Tick);
+                cx.push_event(Event::Tick);
             }
             LoopRequest::NodeState(reply_sender) => {
                 let _ = reply_sender.try_send(NodeState {
@@ -90,7 +90,7 @@ impl TreeFrontend {
                 cx.replica.keep_alive(cx.now, ids);
             }
             LoopRequest::HistoryWarning(text) => {
-                let text = format!("{}: {text}", cx.shared.node);
+                let text = format!("{}: {text}", cx.node_id());
                 cx.telemetry.log_and_count(
                     Counter::HistoryWarnings,
                     log::Level::Warn,
@@ -140,7 +140,7 @@ impl Frontend<Store> for TreeFrontend {
     }
 
     fn is_accepting(&self, port: Port) -> bool {
-        !port.is_zookeeper() || self.shared.published.readiness() != Readiness::Loading
+        !port.is_frontend() || self.shared.published.readiness() != Readiness::Loading
     }
 
     fn evict_client(&mut self, cx: &mut Context) -> bool {

@@ -1,14 +1,14 @@
 //! Collects the state of a running node for monitoring.
 
-use super::client::handler::ClientHandler;
-use super::context::{Context, current_backlog};
-use super::shared::ServerShared;
-use crate::engine::monitoring::observation::Observation;
-use crate::metrics::Gauge;
+use crate::client::handler::ClientHandler;
+use crate::context::{Context, current_backlog};
+use crate::shared::ServerShared;
 use std::sync::PoisonError;
 use zabkeeper_core::replica::application::Application;
+use zabkeeper_runtime_mio::metrics::Gauge;
+use zabkeeper_runtime_mio::parts::Observation;
 
-pub(super) fn observe(cx: &Context, shared: &ServerShared, handler: &ClientHandler) -> Observation {
+pub(crate) fn observe(cx: &Context, shared: &ServerShared, handler: &ClientHandler) -> Observation {
     let status = cx.status();
     let details = handler.status_details(cx);
     let tls = details.tls.as_ref();
@@ -23,24 +23,25 @@ pub(super) fn observe(cx: &Context, shared: &ServerShared, handler: &ClientHandl
             Gauge::ClientUnread => handler.connections_with_unread_requests(),
             Gauge::RequestWaiting => status.waiting,
             Gauge::RequestMemory => current_backlog(cx).pending_write_bytes,
-            Gauge::DiskQueue => cx.disk_queue_bytes,
+            Gauge::DiskQueue => cx.disk_queue_bytes(),
             Gauge::LogMemory => status.log_bytes,
             Gauge::StateKeys => tree.len(),
             Gauge::StateSessions => tree.session_count(),
             Gauge::StateMemory => tree.memory_bytes(),
-            Gauge::StateMemoryLimit => cx.shared.max_state_bytes,
+            Gauge::StateMemoryLimit => cx.max_state_bytes(),
             Gauge::ZooKeeperConnections => clients.zookeeper_connections,
             Gauge::ZooKeeperWatches => clients.zookeeper_watches.watches,
             Gauge::ZooKeeperWatchMemory => clients.zookeeper_watches.bytes,
             Gauge::TlsPlainTextMembers => tls?.plain_text_members.len(),
             Gauge::TlsPlainTextClients => return Some(tls?.plain_text_clients),
             Gauge::TlsCertificateExpiry => {
-                let of_zookeeper = cx.zookeeper_tls.iter().map(|it| it.certificate_expires_at());
+                let of_zookeeper =
+                    shared.zookeeper_tls.iter().map(|it| it.certificate_expires_at());
                 return of_zookeeper.chain(tls.map(|it| it.certificate_expires_at)).min();
             }
             Gauge::TlsCaExpiry => {
-                let of_zookeeper = cx.zookeeper_tls.iter().filter_map(|it| it.ca_expires_at());
-                return of_zookeeper.chain(cx.tls.iter().map(|it| it.ca_expires_at())).min();
+                let of_zookeeper = shared.zookeeper_tls.iter().filter_map(|it| it.ca_expires_at());
+                return of_zookeeper.chain(cx.tls().into_iter().map(|it| it.ca_expires_at())).min();
             }
             Gauge::ReloadRefused => usize::from(!details.refused_reloads.is_empty()),
             Gauge::CheckpointFailing => usize::from(cx.replica.save_error().is_some()),

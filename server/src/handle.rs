@@ -1,18 +1,12 @@
 //! Lets other threads send requests to the event loop.
 
-use super::backup::{CopyPurpose, CopyRequest};
-use super::client::load_sampler::{SampleRequest, SampleResult};
-use super::client::sockets::InProcessClient;
-use super::server_lines::inventory::NodeState;
-use super::shared::{HistoryGauges, ServerShared};
-use super::undelete_token::UndeleteToken;
-use crate::engine::exit_reason::ExitReason;
-use crate::engine::handle::{EngineHandle, NotRunningError};
-use crate::engine::monitoring::observation::Observation;
-use crate::engine::published::Published;
-use crate::metrics::Metrics;
-use crate::storage::StorageEngine;
-use crate::tls::{NodeTls, TlsMode};
+use crate::backup_stream::{CopyPurpose, CopyRequest};
+use crate::client::load_sampler::{SampleRequest, SampleResult};
+use crate::client::sockets::InProcessClient;
+use crate::published::Published;
+use crate::server_lines::inventory::NodeState;
+use crate::shared::{HistoryGauges, ServerShared};
+use crate::undelete_token::UndeleteToken;
 use std::net::SocketAddr;
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, PoisonError};
@@ -20,6 +14,12 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use zabkeeper_core::types::{Micros, NodeId};
 use zabkeeper_core::zab::Status;
+use zabkeeper_runtime_mio::embedded::ExitReason;
+use zabkeeper_runtime_mio::metrics::Metrics;
+use zabkeeper_runtime_mio::parts::Observation;
+use zabkeeper_runtime_mio::parts::{EngineHandle, NotRunningError};
+use zabkeeper_runtime_mio::storage::StorageEngine;
+use zabkeeper_runtime_mio::tls::{NodeTls, TlsMode};
 use zabkeeper_tree::api::{
     AccessError, AccessMode, Authentication, Op, Path, Permissions, Refusal, RequestResult,
     Response, VerifiedIdentity,
@@ -32,14 +32,14 @@ const NO_LEADER_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// A handle to a running node, for any thread.
 #[derive(Clone, Debug)]
 pub struct Handle {
-    pub(super) engine: EngineHandle,
+    pub(crate) engine: EngineHandle,
     inbox_sender: SyncSender<LoopRequest>,
     shared: Arc<ServerShared>,
 }
 
 /// A request from another thread of this process to the tree's frontend.
 #[derive(Debug)]
-pub(super) enum LoopRequest {
+pub(crate) enum LoopRequest {
     Execute { op: Op, timeout: Micros, reply_sender: ReplyGuard },
     Observe(SyncSender<Observation>),
     ZooKeeperReport(oneshot::Sender<Option<MonitorReport>>),
@@ -60,11 +60,11 @@ pub(super) enum LoopRequest {
 /// A caller that waits for the result of a request. If the event loop ends before it takes the
 /// request, the caller receives a refusal, because the request was certainly not executed.
 #[derive(Debug)]
-pub(super) struct ReplyGuard(Option<SyncSender<RequestResult<Response>>>);
+pub(crate) struct ReplyGuard(Option<SyncSender<RequestResult<Response>>>);
 
 impl ReplyGuard {
     /// Records that the event loop has taken the request. Returns the channel for the result.
-    pub(super) fn into_sender(mut self) -> Option<SyncSender<RequestResult<Response>>> {
+    pub(crate) fn into_sender(mut self) -> Option<SyncSender<RequestResult<Response>>> {
         self.0.take()
     }
 }
@@ -78,7 +78,7 @@ impl Drop for ReplyGuard {
 }
 
 impl Handle {
-    pub(super) fn new(
+    pub(crate) fn new(
         engine: EngineHandle,
         inbox_sender: SyncSender<LoopRequest>,
         shared: Arc<ServerShared>,
@@ -88,11 +88,11 @@ impl Handle {
 
     /// The node's id.
     pub fn node(&self) -> NodeId {
-        self.engine.shared.node
+        self.engine.node_id()
     }
 
     pub(crate) fn data_dir(&self) -> &std::path::Path {
-        &self.engine.shared.data_dir
+        self.engine.data_dir()
     }
 
     pub(crate) fn undelete_token(&self) -> &UndeleteToken {
@@ -105,13 +105,13 @@ impl Handle {
             || !matches!(self.access_mode(), Some(AccessMode::Off | AccessMode::LogOnly))
     }
 
-    pub(super) fn published(&self) -> &Published {
+    pub(crate) fn published(&self) -> &Published {
         &self.shared.published
     }
 
     /// The address at which this process can always reach the node's client port.
     pub(crate) fn local_request_addr(&self) -> SocketAddr {
-        self.engine.shared.local_request_addr
+        self.engine.local_request_addr()
     }
 
     /// The address of the node's ZooKeeper port in plain text, if it has one.
@@ -126,7 +126,7 @@ impl Handle {
 
     /// The node's TLS, if it has any, for example to change the mode.
     pub fn tls(&self) -> Option<&NodeTls> {
-        self.engine.shared.tls.as_ref()
+        self.engine.tls()
     }
 
     /// Executes `op` on the node. If there is no leader, waits for one. Returns after about
@@ -255,14 +255,14 @@ impl Handle {
     }
 
     pub(crate) fn storage_engine(&self) -> StorageEngine {
-        self.engine.shared.storage_engine
+        self.engine.storage_engine()
     }
 
     pub(crate) fn request_checkpoint(&self) -> Result<(), NotRunningError> {
         self.send_request(LoopRequest::BeginCheckpoint)
     }
 
-    pub(super) fn node_state(&self) -> Result<NodeState, NotRunningError> {
+    pub(crate) fn node_state(&self) -> Result<NodeState, NotRunningError> {
         let (reply_sender, reply) = sync_channel(1);
         self.send_request(LoopRequest::NodeState(reply_sender))?;
         reply.recv().map_err(|_| NotRunningError)
@@ -304,10 +304,10 @@ impl Handle {
 
     /// The node's counters and measurements since its start. They are updated while the node runs.
     pub fn metrics(&self) -> Arc<Metrics> {
-        Arc::clone(&self.engine.shared.metrics)
+        Arc::clone(self.engine.metrics())
     }
 
-    pub(super) fn send_request(&self, request: LoopRequest) -> Result<(), NotRunningError> {
+    pub(crate) fn send_request(&self, request: LoopRequest) -> Result<(), NotRunningError> {
         self.inbox_sender.send(request).map_err(|_| NotRunningError)?;
         self.engine.wake();
         Ok(())

@@ -1,13 +1,13 @@
 //! What a node that runs from `zoo.cfg` tells probes and the other servers. The threads of
 //! `takeover` and `server_lines` write it, and all ports read it, before and after the node has started.
 
-use crate::recovery::RestorePoint;
-use crate::storage::PageCache;
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use zabkeeper_core::types::Txid;
 use zabkeeper_core::zab::{Membership, Node};
+use zabkeeper_runtime_mio::parts::PeerPolicy;
+use zabkeeper_runtime_mio::recovery::parts::RestorePoint;
+use zabkeeper_runtime_mio::storage::PageCache;
 
 /// Whether the node answers `ruok` with `imok`, and so lets a rollout go on to the next server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -82,25 +82,14 @@ pub(crate) struct PublishedState {
     pub(crate) server_id: Option<u32>,
     pub(crate) warning_count: usize,
     pub(crate) pending_line_count: usize,
-    pub(crate) lists_other_voters: bool,
     pub(crate) startup: StartupResult,
     pub(crate) page_cache: PageCache,
-    /// The only addresses that a node may contact after it has moved. Its directory may be a copy
-    /// for tests, whose log still has the addresses of the real servers.
-    pub(crate) allowed_addresses: Option<BTreeSet<String>>,
+    pub(crate) peer_policy: PeerPolicy,
 }
 
 impl Published {
     pub(crate) fn lock(&self) -> MutexGuard<'_, PublishedState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn runs_from_zoo_cfg(&self) -> bool {
-        self.lock().origin.is_some()
-    }
-
-    pub(crate) fn may_contact(&self, address: &str) -> bool {
-        self.lock().allowed_addresses.as_ref().is_none_or(|allowed| allowed.contains(address))
     }
 
     /// True while the node serves no client, because it has started with new lines, and no majority

@@ -1,51 +1,12 @@
-//! Runs a node within a process. [`Server::start_with_options`] opens the disk and the sockets,
-//! and a thread runs the event loop.
-//!
-//! The exit codes of a node's process are in [`exit_code`](crate::exit_code).
+//! Runs a node within a process.
 
-mod access_mode;
-mod backup;
-mod client;
-mod client_limits;
-mod context;
-mod frontend;
-mod gauges;
-pub(crate) mod handle;
-mod server_lines;
-pub(crate) mod shared;
-mod start;
-pub(crate) mod state_copy;
-#[doc(hidden)]
-pub mod takeover;
-pub(crate) mod undelete_token;
-
-pub use crate::engine::exit_reason::ExitReason;
-pub use crate::engine::handle::NotRunningError;
-pub use crate::engine::join::JoiningNode;
-pub use crate::engine::monitoring::disk_space::DiskSpace;
-pub use crate::engine::monitoring::observation::{LogLine, Observation};
-pub(crate) use crate::engine::resources::max_key_connections;
-#[doc(hidden)]
-pub use crate::engine::resources::max_tree_bytes;
-pub use crate::engine::sockets::Sockets;
-pub(crate) use crate::engine::sockets::listen_like_zookeeper;
-pub use crate::engine::start_error::StartError;
-#[doc(hidden)]
-pub use crate::memory::{available_memory_bytes, used_memory_bytes};
-pub(crate) use client::load_sampler::SampleResult;
-pub(crate) use client::sockets::InProcessClient;
-#[doc(hidden)]
-pub use client_limits::ClientLimits;
-pub use handle::Handle;
-#[doc(hidden)]
-pub use start::check_data_dir;
-pub use state_copy::{CopyError, StateCopy};
-
-use crate::config::{JoinConfig, ServerConfig, ServerOptions};
-use crate::engine::resources;
-use crate::engine::start::spawn_node;
-use crate::engine::thread::NodeThread;
-use crate::recorder;
+use crate::bound_server::{BoundServer, JoiningServer};
+use crate::handle::Handle;
+use crate::settings::Settings;
+use crate::{recorder, start};
+use zabkeeper_runtime_mio::config::{JoinConfig, ServerConfig, ServerOptions};
+use zabkeeper_runtime_mio::embedded::{ExitReason, StartError};
+use zabkeeper_runtime_mio::parts::{NodeThread, Sockets, spawn_node};
 
 /// A running node. Dropping this value stops the node, and waits until its thread has ended.
 #[derive(Debug)]
@@ -58,54 +19,52 @@ impl Server {
     /// Opens the data directory, binds the configured addresses and runs the node. Returns once the
     /// node runs, even if there is no leader yet. A node that joins an ensemble first waits,
     /// without a time limit, until it has been added.
-    pub fn start_with_options(mut options: ServerOptions) -> Result<Self, StartError> {
-        if let Some(tls) = options.tls() {
-            tls.open()?.check_zookeeper_port(options.has_plain_zookeeper_port())?;
+    pub fn start_with_options(mut settings: Settings) -> Result<Self, StartError> {
+        settings.check_fields()?;
+        if let Some(tls) = settings.tls() {
+            tls.open()?.check_mode(settings.plain_text_conflict())?;
         }
-        options.check_zookeeper_tls()?;
-        if !options.join_endpoints().is_empty()
-            && let Ok(joining) = JoiningNode::prepare_for(&options)?
-        {
-            let (config, sockets) = joining.with_options(&options)?.wait()?;
-            *options.node_mut() = config;
-            return Self::start_bound(options, sockets);
-        }
-        let sockets = Sockets::bind_for(&options)?;
-        Self::start_bound(options, sockets)
+        settings.check_zookeeper_tls()?;
+        let bound = match JoiningServer::bind(&settings)? {
+            Some(joining) => joining.wait(&mut settings)?,
+            None => BoundServer::bind(&settings)?,
+        };
+        Self::start_from(settings, bound)
     }
 
     /// Like [`Server::start_with_options`], with only the settings of the node.
     pub fn start(config: ServerConfig) -> Result<Self, StartError> {
-        Self::start_with_options(config.into())
+        Self::start_with_options(ServerOptions::from(config).into())
     }
 
     /// Like [`Server::start`], but with sockets that are already bound. See [`Sockets::loopback`].
     pub fn start_with_sockets(config: ServerConfig, sockets: Sockets) -> Result<Self, StartError> {
-        Self::start_bound(config.into(), sockets)
+        Self::start_bound(ServerOptions::from(config).into(), sockets)
     }
 
     /// Like [`Server::start_with_sockets`], for a node that has data and whose configuration may
     /// contain `Join`. The node stops if these addresses belong to another ensemble.
     pub fn start_member(config: JoinConfig, sockets: Sockets) -> Result<Self, StartError> {
-        Self::start_bound(config.into(), sockets)
+        Self::start_bound(ServerOptions::from(config).into(), sockets)
     }
 
     /// Like [`Server::start_with_options`], but with sockets that are already bound. It does not
-    /// wait to be added, so a joining node must come from [`JoiningNode::wait`], or have data.
-    pub fn start_bound(options: ServerOptions, sockets: Sockets) -> Result<Self, StartError> {
-        let sockets = sockets.with_options(&options)?;
-        let endpoints = options.join_endpoints().to_vec();
-        let mut config = JoinConfig { server: options.node().clone(), endpoints };
-        config.server.net.clients = client_limits::max_clients(&options);
-        if client_limits::has_key_api(&options) {
-            resources::fit_clients_to_key_api(&mut config.server);
-        }
-        let (thread, (handle, history_owner, options), journal) = spawn_node(move || {
-            let (node, handle) = start::prepare(config, sockets, &options)?;
-            let history_owner = start::check_history_owner(&options, Some(node.incarnation))?;
-            Ok((node, (handle, history_owner, options)))
+    /// wait to be added, so a joining node must have data.
+    pub fn start_bound(settings: Settings, sockets: Sockets) -> Result<Self, StartError> {
+        settings.check_fields()?;
+        let bound = BoundServer::with_sockets(&settings, sockets)?;
+        Self::start_from(settings, bound)
+    }
+
+    /// `bound` must come from the same settings.
+    #[doc(hidden)]
+    pub fn start_from(settings: Settings, bound: BoundServer) -> Result<Self, StartError> {
+        let (thread, (handle, history_owner, settings), journal) = spawn_node(move || {
+            let (node, handle) = start::prepare(&settings, bound)?;
+            let history_owner = start::check_history_owner(&settings, Some(node.incarnation()))?;
+            Ok((node, (handle, history_owner, settings)))
         })?;
-        recorder::thread::spawn(&options, history_owner, handle.clone(), journal);
+        recorder::thread::spawn(&settings, history_owner, handle.clone(), journal);
         Ok(Self { handle, thread })
     }
 

@@ -1,17 +1,17 @@
 //! The data that the tree's frontend shares with other threads.
 
-use super::access_mode::SharedAccessMode;
-use super::context::Context;
-use super::undelete_token::UndeleteToken;
-use crate::config::{AnonymousAccess, ServerConfig};
-use crate::engine::published::Published;
-use crate::engine::sockets::Sockets;
-use std::io;
+use crate::access_mode::SharedAccessMode;
+use crate::context::Context;
+use crate::published::Published;
+use crate::settings::AnonymousAccess;
+use crate::tls::ZooKeeperTls;
+use crate::undelete_token::UndeleteToken;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock};
 use std::thread::{self, Thread};
 use zabkeeper_core::zab::Limits;
+use zabkeeper_runtime_mio::config::ServerConfig;
 use zabkeeper_tree::store::MAX_VALUE_BYTES;
 
 /// What the recorder of the history has last reported.
@@ -25,18 +25,18 @@ pub(crate) struct HistoryGauges {
 
 /// A thread that sleeps while the tree does not change, so that an idle node needs no polling.
 #[derive(Debug, Default)]
-pub(super) struct ChangeWaiter {
+pub(crate) struct ChangeWaiter {
     is_waiting: AtomicBool,
     thread: OnceLock<Thread>,
 }
 
 impl ChangeWaiter {
-    pub(super) fn register(&self) {
+    pub(crate) fn register(&self) {
         self.thread.get_or_init(thread::current);
         self.is_waiting.store(true, Ordering::Release);
     }
 
-    pub(super) fn wake(&self) {
+    pub(crate) fn wake(&self) {
         if self.is_waiting.load(Ordering::Acquire) {
             self.is_waiting.store(false, Ordering::Release);
             if let Some(thread) = self.thread.get() {
@@ -49,39 +49,41 @@ impl ChangeWaiter {
 #[derive(Debug)]
 pub(crate) struct ServerShared {
     /// The limit for native commands, which does not grow with the values of ZooKeeper's clients.
-    pub(super) max_command_bytes: usize,
-    pub(super) anonymous_access: AnonymousAccess,
-    pub(super) undelete_token: UndeleteToken,
-    pub(super) zookeeper_addr: Option<SocketAddr>,
-    pub(super) zookeeper_tls_addr: Option<SocketAddr>,
-    pub(super) published: Published,
-    pub(super) access_mode: SharedAccessMode,
+    pub(crate) max_command_bytes: usize,
+    pub(crate) anonymous_access: AnonymousAccess,
+    pub(crate) undelete_token: UndeleteToken,
+    pub(crate) zookeeper_addr: Option<SocketAddr>,
+    pub(crate) zookeeper_tls_addr: Option<SocketAddr>,
+    pub(crate) zookeeper_tls: Option<ZooKeeperTls>,
+    pub(crate) published: Published,
+    pub(crate) access_mode: SharedAccessMode,
     /// `None` if the node keeps no history.
-    pub(super) history: Mutex<Option<HistoryGauges>>,
-    pub(super) change_waiter: ChangeWaiter,
+    pub(crate) history: Mutex<Option<HistoryGauges>>,
+    pub(crate) change_waiter: ChangeWaiter,
 }
 
 impl ServerShared {
-    pub(super) fn new(config: &ServerConfig, sockets: &Sockets) -> io::Result<Self> {
-        Ok(Self {
+    pub(crate) fn new(config: &ServerConfig, anonymous_access: AnonymousAccess) -> Self {
+        Self {
             max_command_bytes: if config.net.value_bytes > MAX_VALUE_BYTES {
                 Limits::default().command_bytes
             } else {
                 config.core.limits.command_bytes
             },
-            anonymous_access: sockets.anonymous_access,
+            anonymous_access,
             undelete_token: UndeleteToken::default(),
-            zookeeper_addr: sockets.zookeeper_addr()?,
-            zookeeper_tls_addr: sockets.zookeeper_tls_addr()?,
-            published: sockets.published.clone(),
+            zookeeper_addr: None,
+            zookeeper_tls_addr: None,
+            zookeeper_tls: None,
+            published: Published::default(),
             access_mode: SharedAccessMode::default(),
             history: Mutex::new(None),
             change_waiter: ChangeWaiter::default(),
-        })
+        }
     }
 
     /// False while a node that runs from `zoo.cfg` must stop a rollout.
-    pub(super) fn is_ready(&self, cx: &Context) -> bool {
+    pub(crate) fn is_ready(&self, cx: &Context) -> bool {
         self.published.readiness().holds_for(cx.replica.node())
     }
 }

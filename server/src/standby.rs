@@ -1,10 +1,16 @@
 //! The ZooKeeper port of a node that does not run yet. Probes get an answer, and clients are
 //! disconnected, so that they try another node at once.
 
-use crate::engine::published::Readiness;
+use crate::published::Published;
+use crate::published::Readiness;
+use crate::settings::ZooKeeperConfig;
+use crate::zookeeper_listeners::ZooKeeperListeners;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use zabkeeper_proto::StatusDetails;
+use zabkeeper_runtime_mio::embedded::StartError;
+use zabkeeper_runtime_mio::parts::{JoinListener, Standby};
 use zabkeeper_zookeeper::words::{Whitelist, render_not_ready, render_not_serving};
 
 /// If more clients connect without sending anything, the oldest connection is closed.
@@ -12,28 +18,50 @@ const MAX_CONNECTIONS: usize = 128;
 /// All clients of an ensemble may be trying to connect.
 const MAX_ACCEPTS_PER_ROUND: usize = 1024;
 
-#[derive(Default)]
-pub(super) struct WordListener {
+#[derive(Debug, Default)]
+pub(crate) struct WaitingFrontend {
+    pub(crate) listeners: ZooKeeperListeners,
+    pub(crate) published: Published,
+    whitelist: Whitelist,
+}
+
+impl WaitingFrontend {
+    pub(crate) fn bind(config: Option<&ZooKeeperConfig>) -> Result<Self, StartError> {
+        Ok(Self {
+            listeners: ZooKeeperListeners::bind(config)?,
+            published: Published::default(),
+            whitelist: config.map(|config| config.words.clone()).unwrap_or_default(),
+        })
+    }
+
+    /// Lets `listener` also answer at the ZooKeeper port, and report what is published.
+    pub(crate) fn add_to(&self, listener: JoinListener) -> Result<JoinListener, StartError> {
+        let clone =
+            |bound: &TcpListener| bound.set_nonblocking(true).and_then(|()| bound.try_clone());
+        let listeners = self.listeners.iter().map(clone).collect::<io::Result<_>>();
+        Ok(listener.with_standby(WordListener {
+            listeners: listeners.map_err(StartError::socket_setup_failed)?,
+            whitelist: self.whitelist.clone(),
+            published: self.published.clone(),
+            connections: VecDeque::new(),
+        }))
+    }
+}
+
+struct WordListener {
     listeners: Vec<TcpListener>,
     whitelist: Whitelist,
+    published: Published,
     connections: VecDeque<TcpStream>,
 }
 
-impl WordListener {
-    pub(super) fn new<'a>(
-        bound: impl Iterator<Item = &'a TcpListener>,
-        whitelist: &Whitelist,
-    ) -> io::Result<Self> {
-        let mut port = Self::default();
-        port.whitelist.clone_from(whitelist);
-        for listener in bound {
-            listener.set_nonblocking(true)?;
-            port.listeners.push(listener.try_clone()?);
-        }
-        Ok(port)
+impl Standby for WordListener {
+    fn describe(&self, details: &mut StatusDetails) {
+        details.takeover_report.clone_from(&self.published.lock().report);
     }
 
-    pub(super) fn serve(&mut self, readiness: Readiness) {
+    fn serve(&mut self) {
+        let readiness = self.published.readiness();
         if readiness == Readiness::Loading {
             return;
         }

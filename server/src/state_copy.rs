@@ -1,7 +1,7 @@
 //! The reader's side of a backup: another thread fetches a copy of the node's state in parts.
 
-use super::backup::{CopyInfo, CopyPart, CopyPurpose, CopyRequest};
-use super::handle::{Handle, LoopRequest};
+use crate::backup_stream::{CopyInfo, CopyPart, CopyPurpose, CopyRequest};
+use crate::handle::{Handle, LoopRequest};
 use std::fmt;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! The counters and durations that ZooKeeper has too, with its names for them.
 
-use super::{Counter, Metrics, Timer};
+use zabkeeper_runtime_mio::metrics::{Counter, Metrics, Timer};
 use zabkeeper_zookeeper::words::{Durations, Figure, TypedFigures};
 
 /// Each figure is the sum of its counters.
@@ -33,32 +33,30 @@ const SUMMARIES: &[(&str, Timer, Percentiles)] = &[
     ("updatelatency", Timer::ClientWrite, PERCENTILES),
 ];
 
-impl Metrics {
-    /// The part of ZooKeeper's figures that a node has even while it does not serve.
-    pub(crate) fn zookeeper_figures(&self) -> TypedFigures {
-        let mut figures = TypedFigures::new();
-        for (name, counters) in COUNTERS {
-            let sum = counters.iter().map(|counter| self.count(*counter)).sum();
-            figures.push((name, Figure::Counter(sum)));
-        }
-        for (name, timer, percentiles) in SUMMARIES {
-            figures.push((name, Figure::Summary(self.durations(*timer, percentiles))));
-        }
-        figures
+/// The part of ZooKeeper's figures that a node has even while it does not serve.
+pub(crate) fn zookeeper_figures(metrics: &Metrics) -> TypedFigures {
+    let mut figures = TypedFigures::new();
+    for (name, counters) in COUNTERS {
+        let sum = counters.iter().map(|counter| metrics.count(*counter)).sum();
+        figures.push((name, Figure::Counter(sum)));
     }
+    for (name, timer, percentiles) in SUMMARIES {
+        figures.push((name, Figure::Summary(durations(metrics, *timer, percentiles))));
+    }
+    figures
+}
 
-    fn durations(&self, timer: Timer, percentiles: Percentiles) -> Durations {
-        let histogram = self.histogram(timer);
-        let (count, sum) = (histogram.count(), histogram.sum());
-        let (min, max) = (histogram.min, histogram.max);
-        let mut durations = Durations { count, sum, min, max, percentiles: Vec::new() };
-        for (prefix, fraction) in percentiles {
-            // A quantile is the upper bound of a bucket, which may exceed every duration.
-            let quantile = histogram.quantile(*fraction).unwrap_or_default().min(max);
-            durations.percentiles.push((prefix, quantile));
-        }
-        durations
+fn durations(metrics: &Metrics, timer: Timer, percentiles: Percentiles) -> Durations {
+    let histogram = metrics.histogram(timer);
+    let (count, sum) = (histogram.count(), histogram.sum());
+    let (min, max) = (histogram.min(), histogram.max());
+    let mut durations = Durations { count, sum, min, max, percentiles: Vec::new() };
+    for (prefix, fraction) in percentiles {
+        // A quantile is the upper bound of a bucket, which may exceed every duration.
+        let quantile = histogram.quantile(*fraction).unwrap_or_default().min(max);
+        durations.percentiles.push((prefix, quantile));
     }
+    durations
 }
 
 #[cfg(test)]
@@ -75,7 +73,7 @@ mod tests {
         }
         let statistics = |name: &str| {
             let mut lines = Vec::new();
-            for (key, value) in flatten(metrics.zookeeper_figures()) {
+            for (key, value) in flatten(zookeeper_figures(&metrics)) {
                 if let Some(prefix) = key.strip_suffix(name) {
                     lines.push(format!("{prefix}={value}"));
                 }

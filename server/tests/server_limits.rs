@@ -18,8 +18,8 @@ use support::{
     RawClient, TestEnsemble, encode_request, eventually, local_get_op, rerun_test_in_own_process,
     resident_bytes, set_op, use_default_timeouts, value_of,
 };
+use zabkeeper_client::{Client, ClientError, ClientOptions, Operations};
 use zabkeeper_core::types::{Micros, ReadLevel, Revision};
-use zabkeeper_runtime_mio::client::{Client, ClientError, ClientOptions, Operations};
 use zabkeeper_tree::api::{
     Command, Op, ParentPolicy, Path, Query, Refusal, RejectReason, RequestResult, Response, Step,
     Txn,

@@ -24,14 +24,12 @@ use ureq::typestate::WithoutBody;
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{self, TcpConnector};
 use ureq::{Agent, Body, BodyReader, RequestBuilder};
-use zabkeeper_runtime_mio::admin_port::{CHALLENGE_HEADER, UNDELETE_TOKEN_FILE};
-use zabkeeper_runtime_mio::client::parts::Connector;
-use zabkeeper_runtime_mio::client::parts::tls::{
-    DialConfig, TOKEN_PREFIX, TlsFailure, format_token,
-};
-use zabkeeper_runtime_mio::config::parse_listen_address;
+use zabkeeper_client::parts::Connector;
+use zabkeeper_client::parts::tls::{DialConfig, TOKEN_PREFIX, TlsFailure, format_token};
 use zabkeeper_runtime_mio::text;
 use zabkeeper_runtime_mio::tls::TlsConfig;
+use zabkeeper_server::admin_port::{CHALLENGE_HEADER, UNDELETE_TOKEN_FILE};
+use zabkeeper_server::settings::parse_listen_address;
 
 /// The admin ports of `zabkeeper dev`.
 const DEV_ADMIN_ADDRS: [&str; 3] = ["127.0.0.1:4214", "127.0.0.1:4224", "127.0.0.1:4234"];

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport, TransportAdapter,
 };
-use zabkeeper_runtime_mio::client::parts::tls::{DialConfig, TlsFailure};
+use zabkeeper_client::parts::tls::{DialConfig, TlsFailure};
 
 /// Adds TLS to a TCP connection.
 #[derive(Debug)]

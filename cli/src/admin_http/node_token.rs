@@ -4,7 +4,7 @@ use rand::distr::{Alphanumeric, SampleString};
 use serde_json::Value;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
-use zabkeeper_runtime_mio::admin_port::{is_token_proof, read_undelete_token};
+use zabkeeper_server::admin_port::{is_token_proof, read_undelete_token};
 
 const CHALLENGE_CHARS: usize = 32;
 

@@ -8,9 +8,9 @@ use crate::{keys, output};
 use clap::Args;
 use serde_json::{Map, Value, json};
 use std::io::{self, BufWriter, Write};
+use zabkeeper_client::{Listing, Operations};
 use zabkeeper_core::types::ReadLevel;
-use zabkeeper_runtime_mio::backup::{get_key, keys_below};
-use zabkeeper_runtime_mio::client::{Listing, Operations};
+use zabkeeper_server::backup::{get_key, keys_below};
 use zabkeeper_tree::api::{KeyValue, Owner, Path};
 
 #[derive(Args, Debug)]

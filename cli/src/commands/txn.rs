@@ -8,11 +8,11 @@ use crate::value::{self, InputSource};
 use clap::Args;
 use std::io::{self, Write};
 use std::path::PathBuf;
+use zabkeeper_client::Operations;
 use zabkeeper_core::types::Revision;
-use zabkeeper_runtime_mio::client::Operations;
-use zabkeeper_runtime_mio::formats::json::txn_json;
-use zabkeeper_runtime_mio::formats::txn;
 use zabkeeper_runtime_mio::text;
+use zabkeeper_server::formats::json::txn_json;
+use zabkeeper_server::formats::txn;
 use zabkeeper_tree::api::{Step, StepResult, TxnFailure, TxnResult};
 use zabkeeper_tree::store::MAX_VALUE_BYTES;
 

@@ -9,14 +9,14 @@ use crate::exit::Failure;
 use crate::files::fence::Fence;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
-use zabkeeper_runtime_mio::config::{
-    self, AdminConfig, ClientConfig, ConfigOverrides, DEFAULT_HISTORY_DIR, ServerConfig,
-    ServerOptions, TranslatedConfig,
-};
-use zabkeeper_runtime_mio::server::takeover::{
-    NativePorts, Reloader, ServerList, ServerPaths, founder_config,
-};
+use zabkeeper_runtime_mio::config::{ClientConfig, ServerConfig};
+use zabkeeper_runtime_mio::storage::DEFAULT_HISTORY_DIR;
 use zabkeeper_runtime_mio::tls::TlsConfig;
+use zabkeeper_server::settings;
+use zabkeeper_server::settings::{AdminConfig, TranslatedConfig};
+use zabkeeper_server::settings::{Settings, SettingsOverrides};
+use zabkeeper_server::takeover::{NativePorts, Reloader, ServerList, ServerPaths, founder_config};
+use zabkeeper_server::tls::quorum_tls_config;
 use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, JavaFlags};
 
 /// The ZooKeeper server that a node replaces.
@@ -26,7 +26,7 @@ pub(crate) struct ReplacedServer {
     pub(crate) zoo_cfg: PathBuf,
     pub(crate) origin: String,
     reloads_servers: bool,
-    overrides: ConfigOverrides,
+    overrides: SettingsOverrides,
     /// Names each of Java's flags that the node uses, and where it comes from.
     pub(crate) flag_sources: String,
     first_request_port: u16,
@@ -48,7 +48,7 @@ impl ReplacedServer {
         self.reloads_servers.then(|| Reloader::new(&self.servers, read))
     }
 
-    pub(crate) fn paths(&self, options: &ServerOptions) -> ServerPaths {
+    pub(crate) fn paths(&self, options: &Settings) -> ServerPaths {
         ServerPaths {
             zoo_cfg: self.zoo_cfg.clone(),
             node_dir: options.node().data_dir.clone(),
@@ -62,7 +62,7 @@ impl ReplacedServer {
 /// The result of translating a `zoo.cfg` as far as possible.
 #[derive(Default)]
 pub(crate) struct Translation {
-    pub(crate) node: Option<(ServerOptions, ReplacedServer)>,
+    pub(crate) node: Option<(Settings, ReplacedServer)>,
     /// The node must not start unless this is empty.
     pub(crate) errors: Vec<String>,
     /// These stop only a takeover. Later, clients rely on the node's reading of keys and flags.
@@ -74,7 +74,7 @@ impl Translation {
     /// `running` has the flags of the ZooKeeper that runs with this file.
     pub(crate) fn of(
         path: &Path,
-        overrides: &ConfigOverrides,
+        overrides: &SettingsOverrides,
         running: Option<&JavaFlags>,
     ) -> Self {
         let mut translation = Self::default();
@@ -86,7 +86,7 @@ impl Translation {
     }
 
     /// Logs the remarks, and fails if there are errors.
-    fn into_node(self) -> Result<(ServerOptions, ReplacedServer), Failure> {
+    fn into_node(self) -> Result<(Settings, ReplacedServer), Failure> {
         for remark in self.remarks {
             let level = if remark.is_warning() { log::Level::Warn } else { log::Level::Info };
             log::log!(level, "{}", crate::output::escape_controls(&remark.to_string()));
@@ -98,9 +98,9 @@ impl Translation {
     fn translate(
         &mut self,
         path: &Path,
-        overrides: &ConfigOverrides,
+        overrides: &SettingsOverrides,
         running: Option<&JavaFlags>,
-    ) -> Result<(ServerOptions, ReplacedServer), Box<dyn std::error::Error>> {
+    ) -> Result<(Settings, ReplacedServer), Box<dyn std::error::Error>> {
         let server = ZkServerConfig::read_beside(path, running)?;
         let config = &server.config;
         self.remarks.clone_from(&config.remarks);
@@ -128,7 +128,7 @@ impl Translation {
         if let Some(quorum_tls) = quorum_tls.filter(|_| uses_quorum_tls) {
             self.errors.extend(quorum_tls.errors.iter().map(ToString::to_string));
             self.remarks.extend_from_slice(&quorum_tls.remarks);
-            if let Some(tls) = TlsConfig::from_zoo_cfg(config, members.list.own_id) {
+            if let Some(tls) = quorum_tls_config(config, members.list.own_id) {
                 options = options.with_tls(tls);
             }
         } else if let Some(quorum_tls) = quorum_tls.filter(|tls| tls.key_store.is_some()) {
@@ -204,8 +204,8 @@ pub(crate) fn read_client_addr(path: &Path) -> Option<String> {
 /// Loads a `zoo.cfg` for a running node, by the rules of a restart.
 fn load_again(
     path: &Path,
-    overrides: &ConfigOverrides,
-) -> Result<(ServerOptions, ReplacedServer), String> {
+    overrides: &SettingsOverrides,
+) -> Result<(Settings, ReplacedServer), String> {
     let Translation { node, errors, .. } = Translation::of(path, overrides, None);
     node.filter(|_| errors.is_empty()).ok_or_else(|| errors.join("; "))
 }
@@ -213,10 +213,10 @@ fn load_again(
 /// Reads a node's configuration in either format, and logs the remarks on a `zoo.cfg`.
 pub(crate) fn load_server_options(
     path: &Path,
-    overrides: &ConfigOverrides,
-) -> Result<(ServerOptions, Option<ReplacedServer>), Failure> {
+    overrides: &SettingsOverrides,
+) -> Result<(Settings, Option<ReplacedServer>), Failure> {
     if !is_zoo_cfg(path) {
-        let options = ServerOptions::load_with_overrides(path, overrides);
+        let options = Settings::load_with_overrides(path, overrides);
         return Ok((options.map_err(Failure::usage)?, None));
     }
     if overrides.is_learner {
@@ -234,7 +234,7 @@ pub(crate) fn load_server_options(
 /// The configuration with which `restore` and `recover` create an ensemble.
 pub(crate) fn load_founder_config(
     path: &Path,
-    overrides: &ConfigOverrides,
+    overrides: &SettingsOverrides,
 ) -> Result<ServerConfig, Failure> {
     if !is_zoo_cfg(path) {
         return Ok(load_server_options(path, overrides)?.0.node().clone());
@@ -279,7 +279,7 @@ pub(crate) fn load_quorum_stores(path: &Path) -> Result<QuorumStores, Failure> {
     if server.config.quorum_tls.is_none() || server.has_tls_setting().map_err(Failure::usage)? {
         return Ok(QuorumStores::Unused);
     }
-    Ok(match TlsConfig::from_zoo_cfg(&server.config, server.own_id().map_err(Failure::usage)?) {
+    Ok(match quorum_tls_config(&server.config, server.own_id().map_err(Failure::usage)?) {
         Some(tls) => QuorumStores::Known(Box::new(tls)),
         None => QuorumStores::Unknown,
     })
@@ -301,7 +301,7 @@ pub(crate) fn load_admin_config(path: &Path) -> Result<Option<AdminConfig>, Fail
 
 pub(crate) fn load_data_dir(path: &Path) -> Result<PathBuf, Failure> {
     if !is_zoo_cfg(path) {
-        return Ok(ServerOptions::load(path).map_err(Failure::usage)?.node().data_dir.clone());
+        return Ok(Settings::load(path).map_err(Failure::usage)?.node().data_dir.clone());
     }
     let server = ZkServerConfig::read(path).map_err(Failure::usage)?;
     Ok(server.layout().map_err(Failure::usage)?.node_dir)
@@ -309,12 +309,12 @@ pub(crate) fn load_data_dir(path: &Path) -> Result<PathBuf, Failure> {
 
 pub(crate) fn load_history_dir(path: &Path) -> Result<PathBuf, Failure> {
     if !is_zoo_cfg(path) {
-        return config::load_history_dir(path, None).map_err(Failure::usage);
+        return settings::load_history_dir(path, None).map_err(Failure::usage);
     }
     let server = ZkServerConfig::read(path).map_err(Failure::usage)?;
     let node_dir = server.layout().map_err(Failure::usage)?.node_dir;
     match &server.settings {
-        Some(json) => config::load_history_dir(json, Some(&node_dir)).map_err(Failure::usage),
+        Some(json) => settings::load_history_dir(json, Some(&node_dir)).map_err(Failure::usage),
         None => Ok(node_dir.join(DEFAULT_HISTORY_DIR)),
     }
 }

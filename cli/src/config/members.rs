@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use zabkeeper_core::zab::MAX_MEMBERS;
-use zabkeeper_runtime_mio::server::takeover::{NativePorts, ServerLine, ServerList};
+use zabkeeper_server::takeover::{NativePorts, ServerLine, ServerList};
 use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, Host, Location, Server, ZooConfig};
 
 const LOOPBACK: Host = Host::Ip(IpAddr::V4(Ipv4Addr::LOCALHOST));

@@ -7,9 +7,9 @@ use super::server_config::{ZkServerConfig, is_zoo_cfg};
 use crate::exit::Failure;
 use crate::files::fence::Fence;
 use std::path::Path;
+use zabkeeper_client::parts::Connector;
 use zabkeeper_core::zab::Status;
-use zabkeeper_runtime_mio::client::parts::Connector;
-use zabkeeper_runtime_mio::server::takeover;
+use zabkeeper_server::takeover;
 
 #[derive(Clone)]
 pub(crate) struct OwnEnsemble {

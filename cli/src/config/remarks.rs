@@ -3,41 +3,41 @@
 
 use super::server_config::ZkServerConfig;
 use zabkeeper_core::types::Micros;
-use zabkeeper_runtime_mio::config::ServerOptions;
-use zabkeeper_runtime_mio::server::ClientLimits;
+use zabkeeper_server::ClientLimits;
+use zabkeeper_server::settings::Settings;
 use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, ZooConfig};
 
 pub(crate) fn remarks_on_options(
     server: &ZkServerConfig,
-    options: &ServerOptions,
+    settings: &Settings,
 ) -> Result<Vec<Diagnostic>, Diagnostic> {
     let config = &server.config;
-    let limits = ClientLimits::of(options);
+    let limits = ClientLimits::of(settings);
     let texts = [
-        words_remark(config, options),
-        admin_server_remark(options),
+        words_remark(config, settings),
+        admin_server_remark(settings),
         (!config.has_extended_types)
             .then(|| "extendedTypesEnabled is off, but clients can create TTL nodes".to_owned()),
         Some(capacity_remark(limits)),
-        address_remark(config, options, limits),
-        sync_limit_remark(config, options, limits),
+        address_remark(config, settings, limits),
+        sync_limit_remark(config, settings, limits),
     ];
     let value =
-        value_remark(server.flags.requested_buffer_bytes()?, options.node().net.value_bytes);
+        value_remark(server.flags.requested_buffer_bytes()?, settings.node().net.value_bytes);
     let advice = texts.into_iter().flatten().map(|text| server.file.advice(text));
     Ok(value.map(|text| server.file.diagnostic(text)).into_iter().chain(advice).collect())
 }
 
-fn words_remark(config: &ZooConfig, options: &ServerOptions) -> Option<String> {
-    let words = &options.zookeeper().filter(|_| config.words.is_none())?.words;
+fn words_remark(config: &ZooConfig, settings: &Settings) -> Option<String> {
+    let words = &settings.zookeeper().filter(|_| config.words.is_none())?.words;
     Some(format!(
         "without a whitelist, the node answers {words}; if your monitoring needs stat, cons, wchs \
          or dump, which ZooKeeper 3.4 answered, list all words in 4lw.commands.whitelist"
     ))
 }
 
-fn admin_server_remark(options: &ServerOptions) -> Option<String> {
-    let addr = options.zookeeper()?.admin_server_addr.as_ref()?;
+fn admin_server_remark(settings: &Settings) -> Option<String> {
+    let addr = settings.zookeeper()?.admin_server_addr.as_ref()?;
     Some(format!(
         "the node's AdminServer listens on {addr}, without TLS or logins. It has only the commands \
          ruok, isro and monitor, not stat, srvr, connections, leader or snapshot. To close it, set \
@@ -70,12 +70,8 @@ fn capacity_remark(limits: ClientLimits) -> String {
     )
 }
 
-fn address_remark(
-    config: &ZooConfig,
-    options: &ServerOptions,
-    limits: ClientLimits,
-) -> Option<String> {
-    if config.has_max_clients_per_address || options.node().net.max_clients_per_addr.is_some() {
+fn address_remark(config: &ZooConfig, settings: &Settings, limits: ClientLimits) -> Option<String> {
+    if config.has_max_clients_per_address || settings.node().net.max_clients_per_addr.is_some() {
         return None;
     }
     let protection = match limits.fair_share {
@@ -92,7 +88,7 @@ fn address_remark(
 
 fn sync_limit_remark(
     config: &ZooConfig,
-    options: &ServerOptions,
+    settings: &Settings,
     limits: ClientLimits,
 ) -> Option<String> {
     let to_millis = |duration: Micros| duration.get() / 1000;
@@ -102,7 +98,7 @@ fn sync_limit_remark(
              after a third of their session timeout. A silent node counts as failed after {} ms; \
              on a slow network, raise Timeouts.SyncMs",
             to_millis(limits.leader_wait),
-            to_millis(options.node().core.timeouts.sync)
+            to_millis(settings.node().core.timeouts.sync)
         )
     })
 }

@@ -13,9 +13,9 @@ use std::net::TcpListener;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
-use zabkeeper_runtime_mio::client::Tls;
-use zabkeeper_runtime_mio::config::ServerOptions;
+use zabkeeper_client::Tls;
 use zabkeeper_runtime_mio::text;
+use zabkeeper_server::settings::Settings;
 
 /// The files and the client address of a node.
 #[derive(Clone, Debug)]
@@ -218,7 +218,7 @@ fn write_configs(
     // no incomplete ensemble.
     for (spec, text) in specs.iter().zip(&texts) {
         let file = format!("{}.json", spec.name);
-        ServerOptions::parse(&file, text).map_err(Failure::usage)?;
+        Settings::parse(&file, text).map_err(Failure::usage)?;
     }
     // Do not overwrite files that somebody else has written. Files with the same content come from
     // an interrupted first start, and can be replaced.

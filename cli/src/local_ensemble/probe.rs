@@ -3,7 +3,7 @@
 use crate::exit::{Failure, OTHER_FAILURE};
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_runtime_mio::client::{Client, ClientError, Operations, Options, Tls};
+use zabkeeper_client::{Client, ClientError, Operations, Options, Tls};
 use zabkeeper_tree::api::{Path, RejectReason};
 
 /// Time limit of an attempt to write while the ensemble starts. After each failed attempt, `dev`

@@ -5,7 +5,7 @@ use crate::certs_dir::CertsDir;
 use crate::exit::Failure;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use zabkeeper_runtime_mio::certs::{Authority, Validity};
+use zabkeeper_server::certs::{Authority, Validity};
 use zabkeeper_tree::api::AccessName;
 
 /// The CA of a new ensemble. A CA that is already in the directory is kept.

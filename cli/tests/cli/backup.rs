@@ -16,9 +16,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use zabkeeper_client::{Client, ClientOptions, Operations, kv};
 use zabkeeper_core::types::Digest;
-use zabkeeper_runtime_mio::backup::FILE_MAGIC;
-use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations, kv};
+use zabkeeper_server::backup::FILE_MAGIC;
 
 pub(crate) fn make_fifo(file: &Path) {
     assert!(Command::new("mkfifo").arg(file).status().unwrap().success());

@@ -11,9 +11,9 @@ use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
+use zabkeeper_client::{Client, ClientOptions, Completion, Operations};
 use zabkeeper_core::types::ReadLevel;
-use zabkeeper_runtime_mio::client::{Client, ClientOptions, Completion, Operations};
-use zabkeeper_runtime_mio::recorder::History;
+use zabkeeper_server::recorder::History;
 use zabkeeper_tree::api::{Command, Op, Path as KeyPath, Response};
 
 #[test]

@@ -32,5 +32,5 @@ mod support;
 mod usage;
 mod watch;
 mod zookeeper;
-#[path = "../../../runtime-mio/tests/server/zookeeper_client.rs"]
+#[path = "../../../server/tests/server/zookeeper_client.rs"]
 mod zookeeper_client;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::fs;
 use std::path::Path;
-use zabkeeper_runtime_mio::recorder::History;
+use zabkeeper_server::recorder::History;
 
 const RELEASE: &str = "0.11.0";
 

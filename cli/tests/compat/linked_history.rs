@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use zabkeeper_client::{Client, Operations};
-use zabkeeper_runtime_mio::recorder::History;
+use zabkeeper_server::recorder::History;
 
 const RELEASE: &str = "0.8.0";
 

@@ -7,8 +7,8 @@ use crate::support::{Port, TestEnsemble, key};
 use serde_json::json;
 use std::fs;
 use std::path::Path;
+use zabkeeper_client::Operations;
 use zabkeeper_core::types::ReadLevel;
-use zabkeeper_runtime_mio::client::Operations;
 
 const RELEASES: [&str; 1] = ["0.7.0"];
 

@@ -8,8 +8,8 @@ use serde_json::json;
 use std::assert_matches;
 use std::fs;
 use std::path::Path;
-use zabkeeper_runtime_mio::client::kv::{self, Client, Options};
-use zabkeeper_runtime_mio::client::{Tls, parse_token};
+use zabkeeper_client::kv::{self, Client, Options};
+use zabkeeper_client::{Tls, parse_token};
 use zabkeeper_tree::api::Permissions;
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response};
 

@@ -19,7 +19,7 @@ fn data_file(node: usize) -> String {
 fn new_ensemble(program: &Path) -> TestEnsemble {
     let mut ensemble = TestEnsemble::builder().program(program).recorded_nodes(10, 3).build();
     ensemble.write_zoo_cfg(3);
-    let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../runtime-mio/tests/key_stores");
+    let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../server/tests/key_stores");
     for node in ensemble.nodes_mut() {
         node.append_to_zoo_cfg(&format!(
             "sslQuorum=true\nssl.quorum.hostnameVerification=false\n\

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use zabkeeper_core::types::{ReadLevel, Revision};
-use zabkeeper_runtime_mio::client::{
+use zabkeeper_client::{
     CasResult, Client, ClientError, ClientOptions, Hook, Listing, Operations, SessionOptions,
     SharedClient, TraceEvent, WatchStream,
 };
+use zabkeeper_core::types::{ReadLevel, Revision};
 use zabkeeper_tree::api::{
     Check, CreateMode, ExpectedState, Op, ParentPolicy, Query, Step, StepResult, Txn, TxnResult,
     Watch, WatchScope,

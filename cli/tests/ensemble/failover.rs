@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use zabkeeper_client::{Client, ClientError, Operations};
 use zabkeeper_core::types::{ReadLevel, RefuseReason, Revision};
-use zabkeeper_runtime_mio::client::{Client, ClientError, Operations};
 
 /// A thread whose client adds new keys until it is stopped.
 struct BackgroundWriter {

@@ -10,7 +10,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::thread;
 use std::time::Duration;
-use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};
+use zabkeeper_client::{Client, ClientOptions, Operations};
 
 fn start_learner(ensemble: &TestEnsemble) -> TestNode {
     let mut learner = TestNode::new();

@@ -6,8 +6,8 @@ use serde_json::Value;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
+use zabkeeper_client::{Client, ClientError, Operations};
 use zabkeeper_core::types::ReadLevel;
-use zabkeeper_runtime_mio::client::{Client, ClientError, Operations};
 
 pub(crate) fn run_admin(endpoints: &str, args: &[&str]) -> RunOutput {
     run(&[args, &["--endpoints", endpoints, "--timeout", "60s"]].concat())

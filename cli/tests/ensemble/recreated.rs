@@ -5,10 +5,10 @@ use crate::cli_support::TEST_TIMEOUT;
 use crate::support::{TestEnsemble, key};
 use std::time::Duration;
 use zabkeeper_client::kv;
-use zabkeeper_core::types::{ReadLevel, Revision};
-use zabkeeper_runtime_mio::client::{
+use zabkeeper_client::{
     ClientError, ClientOptions, Operations, SessionOptions, SharedClient, WatchStream,
 };
+use zabkeeper_core::types::{ReadLevel, Revision};
 use zabkeeper_tree::api::{CreateMode, SessionError, Watch, WatchScope};
 use zabkeeper_tree::client::{SessionState, WatchEvent};
 

@@ -6,10 +6,10 @@ use crate::support::{TestEnsemble, key};
 use serde_json::json;
 use std::assert_matches;
 use std::time::{Duration, Instant};
-use zabkeeper_core::types::ReadLevel;
-use zabkeeper_runtime_mio::client::{
+use zabkeeper_client::{
     ClientError, ClientOptions, Listing, Operations, SessionOptions, SharedClient,
 };
+use zabkeeper_core::types::ReadLevel;
 use zabkeeper_tree::api::{
     Command, CreateMode, Op, ParentPolicy, Response, SessionError, Step, StepResult, Txn, TxnResult,
 };

@@ -3,10 +3,8 @@
 use crate::cli_support::TEST_TIMEOUT;
 use crate::support::{TestEnsemble, key};
 use std::time::Duration;
+use zabkeeper_client::{ClientOptions, Operations, SessionOptions, SharedClient, WatchStream};
 use zabkeeper_core::types::Revision;
-use zabkeeper_runtime_mio::client::{
-    ClientOptions, Operations, SessionOptions, SharedClient, WatchStream,
-};
 use zabkeeper_tree::api::{Watch, WatchScope};
 use zabkeeper_tree::client::WatchEvent;
 

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use zabkeeper_client::parts::Conn;
 use zabkeeper_client::parts::tls::{Identity, Roots, TlsFile, client_config_builder, node_name};
 use zabkeeper_proto::frame::{self, Kind};
-use zabkeeper_runtime_mio::certs::Credentials;
 use zabkeeper_runtime_mio::tls::fuzzing::{PendingHandshake, SNIFF_BYTES, is_client_hello};
+use zabkeeper_server::certs::Credentials;
 use zabkeeper_tree::api::{AccessName, VerifiedIdentity};
 
 /// A stranger repeats the end of its input until it has sent this much.

@@ -5,9 +5,10 @@ use std::path::Path;
 use zabkeeper_core::types::Epoch;
 use zabkeeper_core::zab::{JournalState, LogBase, Position};
 use zabkeeper_proto::record;
-use zabkeeper_runtime_mio::config::{ClientConfig, ServerConfig, ServerOptions};
+use zabkeeper_runtime_mio::config::{ClientConfig, ServerConfig};
 use zabkeeper_runtime_mio::storage::fs::{JournalFile, JournalFs};
 use zabkeeper_runtime_mio::storage::inspect_journal;
+use zabkeeper_server::settings::Settings;
 
 /// Fuzz target for configuration files of servers and clients.
 pub fn configuration(input: &[u8]) {
@@ -15,7 +16,7 @@ pub fn configuration(input: &[u8]) {
     if let Err(error) = ServerConfig::parse("file", text) {
         assert!(!error.to_string().is_empty());
     }
-    if let Err(error) = ServerOptions::parse("file", text) {
+    if let Err(error) = Settings::parse("file", text) {
         assert!(!error.to_string().is_empty());
     }
     if let Err(error) = ClientConfig::parse("file", text) {

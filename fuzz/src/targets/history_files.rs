@@ -6,8 +6,8 @@ use std::path::Path;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::{Digest, Epoch, Revision, Txid, WallTime};
 use zabkeeper_core::zab::{Entry, EntryBody, Position, SUPPORTED_VERSIONS};
-use zabkeeper_runtime_mio::backup::write_tree;
-use zabkeeper_runtime_mio::recorder::{
+use zabkeeper_server::backup::write_tree;
+use zabkeeper_server::recorder::{
     History, HistoryError, LogEncoder, Mark, Point, Replay, base_path, log_path,
 };
 use zabkeeper_tree::store::Store;

@@ -2,7 +2,7 @@
 
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use std::path::Path;
-use zabkeeper_runtime_mio::tls::fuzzing::decode_store;
+use zabkeeper_server::tls::decode_store;
 
 /// The password of the stores in the corpus.
 const PASSWORD: &str = "store-secret";

@@ -144,7 +144,7 @@ pub(crate) fn key_files() -> Vec<Vec<u8>> {
 
 /// The target adds the digest of a JKS store again. PKCS12 stores without a MAC survive changes.
 pub(crate) fn key_stores() -> Vec<Vec<u8>> {
-    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../runtime-mio/tests/key_stores");
+    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../server/tests/key_stores");
     let seed = |name: &str| {
         let mut bytes = std::fs::read(format!("{dir}/{name}")).unwrap();
         let is_jks = name.ends_with(".jks");

@@ -7,7 +7,7 @@ use std::fmt;
 
 /// A JSON value. Its objects keep repeated fields, so that these can be reported as errors.
 #[derive(Clone, Debug)]
-pub(super) enum JsonValue {
+pub enum JsonValue {
     Null,
     Bool(bool),
     Number(Option<u64>),
@@ -35,7 +35,7 @@ impl JsonValue {
     }
 
     /// The field of an object, even if it is `null`.
-    pub(super) fn field(&self, name: &str) -> Option<&Self> {
+    pub fn field(&self, name: &str) -> Option<&Self> {
         let Self::Object(fields) = self else { return None };
         fields.iter().find(|(field, _)| field.eq_ignore_ascii_case(name)).map(|(_, value)| value)
     }
@@ -101,7 +101,7 @@ impl<'de> Deserialize<'de> for JsonValue {
 
 /// The fields of one object, which callers remove one by one.
 #[derive(Clone)]
-pub(super) struct ObjectFields<'a> {
+pub struct ObjectFields<'a> {
     file: &'a str,
     json_path: String,
     fields: Vec<(String, JsonValue)>,
@@ -110,7 +110,7 @@ pub(super) struct ObjectFields<'a> {
 impl<'a> ObjectFields<'a> {
     /// Takes the fields of the object `json`. `json_path` names the object in error messages, such
     /// as `Peer[1]`. Fails if a field is repeated or not in `known_names`.
-    pub(super) fn new(
+    pub fn new(
         file: &'a str,
         json_path: &str,
         json: JsonValue,
@@ -139,20 +139,25 @@ impl<'a> ObjectFields<'a> {
         Ok(Self { file, json_path: json_path.to_owned(), fields })
     }
 
-    pub(super) const fn file(&self) -> &'a str {
+    /// Top-level fields whose names have already been checked.
+    pub(super) const fn root(file: &'a str, fields: Vec<(String, JsonValue)>) -> Self {
+        Self { file, json_path: String::new(), fields }
+    }
+
+    pub const fn file(&self) -> &'a str {
         self.file
     }
 
-    pub(super) fn contradiction(&self, name: &str, message: &str) -> ConfigError {
+    pub fn contradiction(&self, name: &str, message: &str) -> ConfigError {
         self.error(name, ConfigErrorKind::Contradiction(message.to_owned()))
     }
 
-    pub(super) fn error(&self, name: &str, problem: ConfigErrorKind) -> ConfigError {
+    pub fn error(&self, name: &str, problem: ConfigErrorKind) -> ConfigError {
         ConfigError::new(self.file, &join_json_path(&self.json_path, name), problem)
     }
 
     /// Removes and returns a field. `null` counts as absent, as in Go.
-    pub(super) fn take(&mut self, name: &str) -> Option<JsonValue> {
+    pub fn take(&mut self, name: &str) -> Option<JsonValue> {
         let index = self.fields.iter().position(|(n, _)| n.eq_ignore_ascii_case(name))?;
         match self.fields.swap_remove(index).1 {
             JsonValue::Null => None,
@@ -161,7 +166,7 @@ impl<'a> ObjectFields<'a> {
     }
 
     /// Removes and returns a text field, if it is present.
-    pub(super) fn take_string(&mut self, name: &str) -> Result<Option<String>, ConfigError> {
+    pub fn take_string(&mut self, name: &str) -> Result<Option<String>, ConfigError> {
         match self.take(name) {
             None => Ok(None),
             Some(JsonValue::Text(text)) => Ok(Some(text)),
@@ -170,7 +175,7 @@ impl<'a> ObjectFields<'a> {
     }
 
     /// Removes and returns a field that is true or false, if it is present.
-    pub(super) fn take_bool(&mut self, name: &str) -> Result<Option<bool>, ConfigError> {
+    pub fn take_bool(&mut self, name: &str) -> Result<Option<bool>, ConfigError> {
         match self.take(name) {
             None => Ok(None),
             Some(JsonValue::Bool(value)) => Ok(Some(value)),
@@ -179,7 +184,7 @@ impl<'a> ObjectFields<'a> {
     }
 
     /// Removes and returns a field with a whole number in `range`, if it is present.
-    pub(super) fn take_number(
+    pub fn take_number(
         &mut self,
         name: &str,
         range: std::ops::RangeInclusive<u64>,
@@ -194,7 +199,7 @@ impl<'a> ObjectFields<'a> {
     }
 
     /// Removes and returns a list field, if it is present.
-    pub(super) fn take_list(&mut self, name: &str) -> Result<Option<Vec<JsonValue>>, ConfigError> {
+    pub fn take_list(&mut self, name: &str) -> Result<Option<Vec<JsonValue>>, ConfigError> {
         match self.take(name) {
             None => Ok(None),
             Some(JsonValue::List(list)) => Ok(Some(list)),
@@ -202,12 +207,7 @@ impl<'a> ObjectFields<'a> {
         }
     }
 
-    pub(super) fn type_error(
-        &self,
-        name: &str,
-        expected: &'static str,
-        got: &JsonValue,
-    ) -> ConfigError {
+    pub fn type_error(&self, name: &str, expected: &'static str, got: &JsonValue) -> ConfigError {
         self.error(name, ConfigErrorKind::Type { wanted: expected, got: got.type_name() })
     }
 }

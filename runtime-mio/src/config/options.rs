@@ -1,44 +1,28 @@
-//! Everything that a configuration file says about a server.
+//! Everything that a configuration file says about a node of any application.
 
-use super::admin::AdminConfig;
-use super::anonymous::AnonymousAccess;
 use super::error::ConfigError;
 use super::file::{parse_root, read_config};
-use super::history::HistoryConfig;
 use super::json::{JsonValue, ObjectFields};
 use super::request_hosts::{HostPattern, take_request_hosts};
 use super::server::{JoinConfig, ParsedNode, ServerConfig};
+use super::server_fields::ServerFields;
 use super::settings::NetLimits;
 use super::tls::take_tls;
-use super::zookeeper::{ZooCfgSettings, ZooKeeperConfig};
 use crate::storage::StorageEngine;
-use crate::tls::{
-    ListenerStores, TlsConfig, TlsError, ZOOKEEPER_PORT_CONFLICT, ZooKeeperCertificate,
-};
-use std::net::{IpAddr, Ipv6Addr};
+use crate::tls::TlsConfig;
 use std::panic::RefUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Membership;
-use zabkeeper_zookeeper::zoo_cfg::ZooConfig;
 
-/// The options of a server: the settings of its node, the ensemble that it joins, its admin port,
-/// its ZooKeeper port and its TLS.
+/// The options of a node: its own settings, the ensemble that it joins, and its TLS.
 ///
 /// ```no_run
-/// use zabkeeper_runtime_mio::admin_port::AdminPort;
 /// use zabkeeper_runtime_mio::config::ServerOptions;
-/// use zabkeeper_runtime_mio::server::Server;
 ///
-/// let options = ServerOptions::load("node.json".as_ref())?;
-/// // Open the admin port first, so that it answers health checks while the node starts.
-/// let admin_port = options.admin().map(AdminPort::start).transpose()?;
-/// let request_addr = options.node().request_addr.clone();
-/// let server = Server::start_with_options(options)?;
-/// if let Some(port) = &admin_port {
-///     port.attach(server.handle(), request_addr);
-/// }
+/// let options = ServerOptions::load("node.json".as_ref())?.with_early_commit(false);
+/// println!("the data is in {}", options.node().data_dir.display());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug)]
@@ -47,20 +31,12 @@ pub struct ServerOptions {
     has_wildcard_request_addr: bool,
     join_endpoints: Vec<String>,
     is_learner: bool,
-    pub(super) admin: Option<AdminConfig>,
-    pub(super) zookeeper: Option<ZooKeeperConfig>,
     tls: Option<TlsConfig>,
     storage_engine: Option<StorageEngine>,
     pub(crate) allows_early_commit: bool,
     /// `None` if every host may connect to the native port.
     pub(crate) request_hosts: Option<Vec<HostPattern>>,
-    pub(crate) anonymous_access: AnonymousAccess,
-    pub(crate) history: Option<HistoryConfig>,
-    /// True if the options come from a `zoo.cfg`.
-    pub(crate) is_translated: bool,
-    /// True if neither a `zoo.cfg` nor its settings limit the connections. ZooKeeper then has no
-    /// limit, so the node's follows the machine.
-    pub(crate) derives_max_clients: bool,
+    pub(crate) server_fields: ServerFields,
     /// The default of `Limits.ClientsBytes`, or `None` if the file sets that.
     default_clients_bytes: Option<usize>,
 }
@@ -71,12 +47,6 @@ pub struct ServerOptions {
 pub struct ConfigOverrides {
     /// Replaces `DataDir`. A relative path is resolved from the working directory.
     pub data_dir: Option<PathBuf>,
-    /// Replaces `AdminAddr`.
-    pub admin_addr: Option<String>,
-    /// Replaces `ZooKeeperAddr`.
-    pub zookeeper_addr: Option<String>,
-    /// Replaces `ZooKeeper.Tls.Addr`.
-    pub zookeeper_tls_addr: Option<String>,
     /// Makes the node add itself to an ensemble as a learner. If the file has no `Join`, the node
     /// joins the ensemble of the nodes in `Peer`, like a gometa watcher.
     pub is_learner: bool,
@@ -105,11 +75,7 @@ impl ServerOptions {
         overrides: &ConfigOverrides,
     ) -> Result<Self, ConfigError> {
         let file = path.display().to_string();
-        let mut options =
-            Self::load_fields(parse_root(&file, &read_config(path)?)?, path, overrides)?;
-        if let Some(listener) = options.zookeeper.as_mut().and_then(|port| port.tls.as_mut()) {
-            listener.fall_back_to_converted_files();
-        }
+        let options = Self::load_fields(parse_root(&file, &read_config(path)?)?, path, overrides)?;
         // The program may change its working directory later.
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let overrides = overrides.clone();
@@ -132,19 +98,14 @@ impl ServerOptions {
         }
     }
 
-    pub(super) fn load_fields(
+    #[doc(hidden)]
+    pub fn load_fields(
         root: ObjectFields<'_>,
         path: &Path,
         overrides: &ConfigOverrides,
     ) -> Result<Self, ConfigError> {
         let mut options = Self::from_fields(root, Some(path), overrides)?;
         options.node.resolve_data_dir(path, overrides.data_dir.as_deref())?;
-        if let Some(admin) = &mut options.admin {
-            admin.resolve_token_file(path)?;
-        }
-        if let Some(zookeeper) = &mut options.zookeeper {
-            zookeeper.resolve_files(path)?;
-        }
         Ok(options)
     }
 
@@ -169,31 +130,8 @@ impl ServerOptions {
         options.storage_engine = take_storage_engine(&mut root)?;
         options.allows_early_commit = root.take_bool("EarlyCommit")?.unwrap_or(true);
         options.request_hosts = take_request_hosts(&mut root)?;
-        options.anonymous_access = AnonymousAccess::read(&root)?;
-        options.history = HistoryConfig::take(&mut root, path)?;
         options.tls = take_tls(&mut root, path)?;
-        let admin_addr = overrides.admin_addr.as_deref();
-        options.admin = AdminConfig::from_fields(&mut root, admin_addr, options.tls.clone())?;
-        if let (Some(admin), Some(addr)) = (&mut options.admin, &overrides.admin_addr) {
-            admin.addr.clone_from(addr);
-        }
-        options.zookeeper = ZooKeeperConfig::from_fields(
-            &mut root,
-            overrides.zookeeper_addr.as_deref(),
-            overrides.zookeeper_tls_addr.as_deref(),
-        )?;
-        if let Some(zookeeper) = &options.zookeeper {
-            let request_ip = if options.serves_requests_everywhere() {
-                Some(IpAddr::V6(Ipv6Addr::UNSPECIFIED))
-            } else {
-                options.node.listen_ip
-            };
-            zookeeper.check_addresses(&root, &options.node, request_ip, options.admin())?;
-        }
-        let is_tls_required = options.tls().is_some_and(|tls| tls.mode().requires_client_tls());
-        if is_tls_required && options.has_plain_zookeeper_port() {
-            return Err(root.contradiction("Tls.Mode", ZOOKEEPER_PORT_CONFLICT));
-        }
+        options.server_fields = ServerFields::take(&mut root, path);
         Ok(options)
     }
 
@@ -215,7 +153,8 @@ impl ServerOptions {
     }
 
     /// `Limits.ClientsBytes`, if the file has set it, or the program has changed it.
-    pub(crate) fn clients_bytes_setting(&self) -> Option<usize> {
+    #[doc(hidden)]
+    pub fn clients_bytes_setting(&self) -> Option<usize> {
         let bytes = Some(self.node.net.clients_memory);
         bytes.filter(|_| bytes != self.default_clients_bytes)
     }
@@ -243,45 +182,23 @@ impl ServerOptions {
         Self { is_learner, ..self }
     }
 
-    /// The configuration for [`AdminPort::start`](crate::admin_port::AdminPort::start), if there is
-    /// one. Starting the server does not open this port.
-    pub const fn admin(&self) -> Option<&AdminConfig> {
-        self.admin.as_ref()
-    }
-
-    /// The configuration of the ZooKeeper port, if the node has one.
-    pub const fn zookeeper(&self) -> Option<&ZooKeeperConfig> {
-        self.zookeeper.as_ref()
-    }
-
-    /// True if the node serves ZooKeeper's clients without TLS.
-    pub fn has_plain_zookeeper_port(&self) -> bool {
-        self.zookeeper.as_ref().is_some_and(|zookeeper| zookeeper.addr.is_some())
-    }
-
-    /// Checks the files of the ZooKeeper port's TLS listener, if there is one.
-    pub fn check_zookeeper_tls(&self) -> Result<Option<ZooKeeperCertificate>, TlsError> {
-        let listener = self.zookeeper.as_ref().and_then(|zookeeper| zookeeper.tls.as_ref());
-        listener.map(|listener| listener.check(self.tls())).transpose()
-    }
-
-    /// Makes the node open a port for ZooKeeper's clients.
-    #[must_use]
-    pub fn with_zookeeper(self, zookeeper: ZooKeeperConfig) -> Self {
-        Self { zookeeper: Some(zookeeper), ..self }
-    }
-
-    /// Adds the settings of the `zoo.cfg` from which these options were translated.
     #[doc(hidden)]
-    pub fn add_zoo_cfg(&mut self, config: &ZooConfig) {
-        if let Some(port) = &mut self.zookeeper {
-            let address_limit = self.node.net.max_clients_per_addr;
-            port.zoo_cfg =
-                Some(ZooCfgSettings::new(config, address_limit, port.max_session_millis));
-            if let Some((listener, tls_port)) = port.tls.as_mut().zip(config.tls.as_ref()) {
-                listener.zoo_cfg_stores = ListenerStores::from_zoo_cfg(tls_port);
-            }
+    pub fn take_server_fields(&mut self) -> ServerFields {
+        std::mem::take(&mut self.server_fields)
+    }
+
+    /// Admits further hosts to the native port, unless it is open to all.
+    #[doc(hidden)]
+    pub fn add_request_hosts(&mut self, patterns: Vec<HostPattern>) {
+        if let Some(hosts) = &mut self.request_hosts {
+            hosts.extend(patterns);
         }
+    }
+
+    /// `None` if every host may connect to the native port.
+    #[doc(hidden)]
+    pub fn request_hosts(&self) -> Option<&[HostPattern]> {
+        self.request_hosts.as_deref()
     }
 
     /// The setting `Storage`. Without it, a data directory keeps its engine.
@@ -308,12 +225,9 @@ impl ServerOptions {
         self.tls.as_ref()
     }
 
-    /// Makes the node use TLS on all its ports, including the one of [`Self::admin`].
+    /// Makes the node use TLS on all its ports.
     #[must_use]
-    pub fn with_tls(mut self, tls: TlsConfig) -> Self {
-        if let Some(admin) = &mut self.admin {
-            admin.tls = Some(tls.clone());
-        }
+    pub fn with_tls(self, tls: TlsConfig) -> Self {
         Self { tls: Some(tls), ..self }
     }
 }
@@ -333,16 +247,11 @@ impl From<ServerConfig> for ServerOptions {
             has_wildcard_request_addr: false,
             join_endpoints: Vec::new(),
             is_learner: false,
-            admin: None,
-            zookeeper: None,
             tls: None,
             storage_engine: None,
             allows_early_commit: true,
             request_hosts: None,
-            anonymous_access: AnonymousAccess::Open,
-            history: None,
-            is_translated: false,
-            derives_max_clients: false,
+            server_fields: ServerFields::default(),
             default_clients_bytes: Some(NetLimits::default().clients_memory),
         }
     }
@@ -370,37 +279,5 @@ mod tests {
         let share = crate::memory::client_share_bytes().unwrap();
         options.node_mut().net.clients_memory = share;
         assert_eq!(options.clients_bytes_setting(), Some(share));
-    }
-
-    #[test]
-    fn node_join_and_admin_settings_parse_from_one_file() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("node.json");
-        let fields = r#""Join": ["b:3"], "DataDir": "d", "AdminAddr": 4, "AdminTokenFile": "t""#;
-        std::fs::write(&path, config_json_with(fields)).unwrap();
-        let options = ServerOptions::load(&path).unwrap();
-        assert_eq!(options.node().data_dir, dir.path().join("d"));
-        assert_eq!(options.join_endpoints(), ["b:3"]);
-        assert_eq!(options.admin().unwrap().addr, "127.0.0.1:4");
-        assert_eq!(options.admin().unwrap().token_file, Some(dir.path().join("t")));
-
-        let overrides = ConfigOverrides {
-            data_dir: Some("/data".into()),
-            admin_addr: Some("a:5".into()),
-            zookeeper_addr: None,
-            zookeeper_tls_addr: None,
-            is_learner: true,
-        };
-        let options = ServerOptions::load_with_overrides(&path, &overrides).unwrap();
-        assert_eq!(options.node().data_dir, Path::new("/data"));
-        assert_eq!(options.admin().unwrap().addr, "a:5");
-        assert!(options.is_learner());
-    }
-
-    #[test]
-    fn parsing_node_settings_ignores_invalid_admin_settings() {
-        let text = config_json_with(r#""Peer": [], "AdminAddr": "a:x""#);
-        assert_eq!(ServerOptions::parse("file", &text).unwrap_err().field(), "AdminAddr");
-        assert!(ServerConfig::parse("file", &text).is_ok());
     }
 }

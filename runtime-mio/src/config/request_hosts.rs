@@ -3,34 +3,34 @@
 use super::error::ConfigError;
 use super::json::{JsonValue, ObjectFields};
 use std::net::IpAddr;
-use zabkeeper_zookeeper::zoo_cfg::Host;
 
 const FIELD: &str = "RequestHosts";
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum HostPattern {
+pub enum HostPattern {
     Name(String),
     Network(IpNetwork),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct IpNetwork {
+pub struct IpNetwork {
     addr: IpAddr,
     prefix_bits: u32,
 }
 
 impl HostPattern {
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let (host, prefix) = text.split_once('/').map_or((text, None), |it| (it.0, Some(it.1)));
-        match host.parse().ok()? {
-            Host::Name(name) => prefix.is_none().then_some(Self::Name(name)),
-            Host::Ip(addr) => {
-                let addr = addr.to_canonical();
-                let all_bits = if addr.is_ipv4() { 32 } else { 128 };
-                let prefix_bits = prefix.map_or(Some(all_bits), |bits| bits.parse().ok())?;
-                (prefix_bits <= all_bits).then_some(Self::Network(IpNetwork { addr, prefix_bits }))
-            }
-        }
+        let in_brackets = host.strip_circumfix('[', ']').and_then(|ip| ip.parse().ok());
+        let Some(addr) = in_brackets.map(IpAddr::V6).or_else(|| host.parse().ok()) else {
+            let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+            let is_name = prefix.is_none() && !host.is_empty() && host.bytes().all(is_name_byte);
+            return is_name.then(|| Self::Name(host.to_ascii_lowercase()));
+        };
+        let addr = addr.to_canonical();
+        let all_bits = if addr.is_ipv4() { 32 } else { 128 };
+        let prefix_bits = prefix.map_or(Some(all_bits), |bits| bits.parse().ok())?;
+        (prefix_bits <= all_bits).then_some(Self::Network(IpNetwork { addr, prefix_bits }))
     }
 }
 
@@ -46,7 +46,7 @@ impl IpNetwork {
 }
 
 /// `None` if every host may connect.
-pub(super) fn take_request_hosts(
+pub fn take_request_hosts(
     root: &mut ObjectFields<'_>,
 ) -> Result<Option<Vec<HostPattern>>, ConfigError> {
     let Some(list) = root.take_list(FIELD)? else { return Ok(None) };

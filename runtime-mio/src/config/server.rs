@@ -59,7 +59,8 @@ impl ServerConfig {
     }
 
     /// Makes the data directory absolute. `replacement` takes precedence over the file's `DataDir`.
-    pub(super) fn resolve_data_dir(
+    #[doc(hidden)]
+    pub fn resolve_data_dir(
         &mut self,
         config_file: &Path,
         replacement: Option<&Path>,
@@ -183,16 +184,15 @@ impl JoinConfig {
 }
 
 /// What a file says about the node itself. The released [`JoinConfig`] cannot get further fields.
-pub(super) struct ParsedNode {
-    pub(super) config: JoinConfig,
+#[doc(hidden)]
+pub struct ParsedNode {
+    pub config: JoinConfig,
     pub(super) has_wildcard_request_addr: bool,
 }
 
 impl ParsedNode {
-    pub(super) fn from_fields(
-        root: &mut ObjectFields<'_>,
-        is_learner: bool,
-    ) -> Result<Self, ConfigError> {
+    #[doc(hidden)]
+    pub fn from_fields(root: &mut ObjectFields<'_>, is_learner: bool) -> Result<Self, ConfigError> {
         let file = root.file();
         let endpoints = take_join_endpoints(root, is_learner)?;
         let is_joining = !endpoints.is_empty();

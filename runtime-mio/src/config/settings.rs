@@ -18,7 +18,8 @@ const MIN_PEER_BUFFER_BYTES: usize = 3 * MAX_LARGE_VALUE_BYTES;
 /// may leave a leader that has nothing else to send.
 const MAX_PING_INTERVAL: Micros = Micros::millis(30_000);
 
-pub(crate) const MIN_CLIENT_MEMORY_BYTES: usize = 4 << 20;
+/// The lowest value of `Limits.ClientsBytes`.
+pub const MIN_CLIENT_MEMORY_BYTES: usize = 4 << 20;
 
 /// Limits for connections, their memory and their requests.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -59,7 +60,8 @@ pub struct NetLimits {
 impl NetLimits {
     /// The memory for clients with which a request and a reply of the largest size cause no memory
     /// pressure.
-    pub(crate) const fn client_memory_for_values(&self) -> usize {
+    #[doc(hidden)]
+    pub const fn client_memory_for_values(&self) -> usize {
         self.value_bytes.saturating_mul(4)
     }
 }

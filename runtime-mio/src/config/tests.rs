@@ -336,46 +336,6 @@ fn manual_lists_every_limit_with_its_default() {
     assert!(documented.iter().all(is_known), "a limit of the table is not in the configuration");
 }
 
-#[test]
-fn the_admin_port_listens_on_loopback_unless_configured_otherwise() {
-    let parse = |fields: &str| AdminConfig::parse("f", &format!("{{{fields}}}"));
-    assert_eq!(parse(""), Ok(None));
-    for (text, addr) in [
-        ("5004", "127.0.0.1:5004"),
-        (":5004", "127.0.0.1:5004"),
-        ("0.0.0.0:5004", "0.0.0.0:5004"),
-        ("[::1]:5004", "[::1]:5004"),
-    ] {
-        let config = parse(&format!("\"AdminAddr\": \"{text}\"")).unwrap().unwrap();
-        assert_eq!(config, AdminConfig::new(addr));
-    }
-    for text in ["", "host", "http://host:1", "::1:5004", "host:0"] {
-        assert!(parse(&format!("\"AdminAddr\": \"{text}\"")).is_err(), "{text}");
-    }
-    assert_eq!(parse("\"AdminAddr\": 5004"), Ok(Some(AdminConfig::new("127.0.0.1:5004"))));
-    assert!(parse("\"AdminAddr\": 70000").is_err() && parse("\"AdminAddr\": []").is_err());
-    assert!(parse("\"AdminTokenFile\": \"token\"").is_err());
-}
-
-#[test]
-fn key_api_is_off_by_default_and_needs_an_admin_port() {
-    let parse = |fields: &str| AdminConfig::parse("file", &format!("{{{fields}}}"));
-    assert!(!parse(r#""AdminAddr": 4"#).unwrap().unwrap().has_key_api);
-    let fields = r#""AdminAddr": 4, "AdminKeyApi": true, "AdminHostNames": ["zk.example"]"#;
-    let config = parse(fields).unwrap().unwrap();
-    assert_eq!((config.has_key_api, config.host_names), (true, vec!["zk.example".to_owned()]));
-    assert_eq!(parse(r#""AdminKeyApi": false"#), Ok(None));
-    for fields in [r#""AdminKeyApi": true"#, r#""AdminHostNames": ["a"]"#] {
-        assert_eq!(parse(fields).unwrap_err().field(), "AdminAddr");
-    }
-    let error = parse(r#""AdminAddr": 4, "AdminKeyApi": "true""#).unwrap_err();
-    assert_eq!(error.field(), "AdminKeyApi");
-    for names in [r#""a""#, "[1]", r#"[""]"#, r#"["a:1"]"#, r#"["http://a"]"#, r#"["*.a"]"#] {
-        let error = parse(&format!(r#""AdminAddr": 4, "AdminHostNames": {names}"#)).unwrap_err();
-        assert_eq!(error.field(), "AdminHostNames", "{names}");
-    }
-}
-
 /// A server's file with further fields in `Host` and at the top level.
 fn server_json(host_fields: &str, fields: &str) -> String {
     format!(r#"{{"Host": {{"ElectionAddr": "e:1", {host_fields}}}, {fields}}}"#)
@@ -386,13 +346,12 @@ fn wildcard_request_addr_advertises_the_host_of_message_addr() {
     for wildcard in [":3", "0.0.0.0:3", "[::]:3", " [0::0]:3 "] {
         for host in ["a", "10.0.0.1", "[fd00::1]"] {
             let own = format!(r#""MessageAddr": "{host}:2", "RequestAddr": "{wildcard}""#);
-            let text = server_json(&own, r#""Peer": [], "AdminAddr": ":4""#);
+            let text = server_json(&own, r#""Peer": []"#);
             let options = ServerOptions::parse("file", &text).unwrap();
             assert!(options.serves_requests_everywhere(), "{text}");
             assert_eq!(options.node().request_addr, format!("{host}:3"));
             assert_eq!(options.node().core.client_addr, format!("{host}:3"));
             assert_eq!(options.node().listen_ip, None);
-            assert_eq!(options.admin().unwrap().addr, "127.0.0.1:4");
         }
     }
 }
@@ -438,7 +397,6 @@ fn misplaced_malformed_and_conflicting_wildcards_are_refused() {
         ("a:2", ":", alone, "Host.RequestAddr"),
         ("a:2", ":::3", alone, "Host.RequestAddr"),
         ("a:2", ":3", r#""Join": [":3"]"#, "Join[0]"),
-        ("a:2", ":3", r#""Peer": [], "ZooKeeperAddr": "b:3""#, "ZooKeeperAddr"),
     ] {
         let own = format!(r#""MessageAddr": "{message}", "RequestAddr": "{request}""#);
         let error = ServerOptions::parse("file", &server_json(&own, fields)).unwrap_err();

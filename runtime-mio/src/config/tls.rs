@@ -10,11 +10,11 @@ use std::time::Duration;
 
 const KNOWN_FIELDS: [&str; 9] =
     ["Ca", "Cert", "Key", "Mode", "Ensemble", "NodeNames", "ClientCa", "Admins", "ReloadMs"];
-pub(super) const RELOAD_MILLIS: RangeInclusive<u64> = 10..=3_600_000;
+pub const RELOAD_MILLIS: RangeInclusive<u64> = 10..=3_600_000;
 
 /// Parses `Tls`. If `path` is the configuration file, relative paths are resolved from its
 /// directory, and the node follows later changes of the field.
-pub(super) fn take_tls(
+pub fn take_tls(
     root: &mut ObjectFields<'_>,
     path: Option<&Path>,
 ) -> Result<Option<TlsConfig>, ConfigError> {
@@ -78,7 +78,7 @@ fn take_settings(
     Ok(Some(settings))
 }
 
-pub(super) fn take_path(
+pub fn take_path(
     fields: &mut ObjectFields<'_>,
     name: &str,
     config_file: Option<&Path>,
@@ -105,27 +105,13 @@ fn take_names(fields: &mut ObjectFields<'_>, name: &str) -> Result<Vec<String>, 
 
 #[cfg(test)]
 mod tests {
-    use crate::config::{AdminConfig, JoinConfig, ServerConfig, ServerOptions};
-    use crate::tls::{TlsConfig, TlsMode};
+    use crate::config::{JoinConfig, ServerConfig, ServerOptions};
 
     const FILES: &str = r#""Ca": "c/ca.crt", "Cert": "c/node.crt", "Key": "c/node.key""#;
 
     fn config_json(tls: &str, other: &str) -> String {
         let host = r#"{"ElectionAddr": "a:1", "MessageAddr": "a:2", "RequestAddr": "a:3"}"#;
         format!(r#"{{"Host": {host}, "Peer": [], "Tls": {{{tls}}}{other}}}"#)
-    }
-
-    #[test]
-    fn paths_are_relative_to_the_file_and_the_admin_port_gets_them_too() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("node.json");
-        std::fs::write(&path, config_json(FILES, r#", "AdminAddr": 4"#)).unwrap();
-        let expected = TlsConfig::from_dir(&dir.path().join("c"));
-        assert_eq!(expected.mode(), TlsMode::Require);
-        let options = ServerOptions::load(&path).unwrap();
-        assert_eq!(options.tls(), Some(&expected));
-        assert_eq!(options.admin().unwrap().tls.as_ref(), Some(&expected));
-        assert_eq!(AdminConfig::load(&path).unwrap().unwrap().tls, Some(expected));
     }
 
     #[test]
@@ -147,18 +133,6 @@ mod tests {
         }
         let error = ServerOptions::parse("file", &config_json(r#""Ca": "a""#, "")).unwrap_err();
         assert_eq!(error.field(), "Tls.Cert");
-    }
-
-    #[test]
-    fn zookeeper_port_excludes_the_mode_require() {
-        let port = r#", "ZooKeeperAddr": 2181, "ZooKeeper": {"User": "kafka"}"#;
-        let error = ServerOptions::parse("file", &config_json(FILES, port)).unwrap_err();
-        assert_eq!(error.field(), "Tls.Mode");
-        let text = config_json(&format!(r#"{FILES}, "Mode": "require-internode""#), port);
-        let options = ServerOptions::parse("file", &text).unwrap();
-        assert_eq!(options.zookeeper().unwrap().user, "kafka".parse().ok());
-        let error = ServerOptions::parse("file", &text.replace("kafka", "admin")).unwrap_err();
-        assert_eq!(error.field(), "ZooKeeper.User");
     }
 
     #[test]

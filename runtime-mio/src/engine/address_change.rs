@@ -251,7 +251,7 @@ fn format_addresses(addresses: &Addresses) -> String {
 }
 
 /// The addresses that [`save_addresses`] has saved.
-pub(crate) fn read_addresses(dir: &Path) -> Option<Addresses> {
+pub fn read_addresses(dir: &Path) -> Option<Addresses> {
     let text = fs::read_to_string(dir.join(ADDRESSES_FILE)).ok()?;
     let mut addresses = Addresses::default();
     for (purpose, address) in text.lines().filter_map(|line| line.split_once(' ')) {
@@ -262,7 +262,7 @@ pub(crate) fn read_addresses(dir: &Path) -> Option<Addresses> {
 
 /// Saves the configured addresses for the next start. Without the file, the next start compares its
 /// configuration with the addresses in the log.
-pub(crate) fn save_addresses(dir: &Path, addresses: &Addresses) {
+pub fn save_addresses(dir: &Path, addresses: &Addresses) {
     let file = dir.join(ADDRESSES_FILE);
     let text = format_addresses(addresses);
     if fs::read_to_string(&file).is_ok_and(|saved| saved == text) {

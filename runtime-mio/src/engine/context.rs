@@ -1,13 +1,14 @@
 //! The context that all parts of the event loop share.
 
 use super::diagnostics::Diagnostics;
+use super::frontend_port::FrontendPorts;
 use super::monitoring::telemetry::Telemetry;
 use super::ports::Port;
 use super::replica::AnyReplica;
 use super::shared::EngineShared;
 use crate::net::NameCache;
 use crate::storage::LatestFreeSpace;
-use crate::tls::{Handshakes, NodeTls, PortTls, ZooKeeperTls};
+use crate::tls::{Handshakes, NodeTls, PortTls};
 use mio::{Poll, Registry};
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -17,32 +18,58 @@ use zabkeeper_core::zab::{Event, Member, Membership, Note, RoleStatus, Status};
 
 /// The data that every [`PortHandler`](super::port_handler::PortHandler) can use besides its own
 /// connections.
-pub(crate) struct Context<R: ?Sized = dyn AnyReplica> {
+pub struct Context<R: ?Sized = dyn AnyReplica> {
     /// The time at the start of the current phase of the loop iteration.
-    pub(crate) now: Now,
+    pub now: Now,
     /// The data that waits for the disk at the start of the current phase.
     pub(crate) disk_queue_bytes: usize,
     pub(crate) free_space: LatestFreeSpace,
     pub(crate) poll: Poll,
     pub(crate) name_cache: NameCache,
-    pub(crate) telemetry: Telemetry,
+    pub telemetry: Telemetry,
     pub(crate) diagnostics: Diagnostics,
     /// Events that the node has not processed yet, in order.
     pub(crate) pending_events: VecDeque<Event>,
     pub(crate) shared: Arc<EngineShared>,
     pub(crate) tls: Option<NodeTls>,
-    pub(crate) zookeeper_tls: Option<ZooKeeperTls>,
-    /// Present if `tls` or `zookeeper_tls` is.
+    pub(super) frontend_ports: FrontendPorts,
+    /// Present if any port has TLS.
     pub(crate) handshakes: Option<Handshakes>,
     /// The members that this node reaches in plain text, although it has TLS.
     pub(crate) plain_text_members: BTreeSet<NodeId>,
     /// The node and its application. Only the event loop passes input to the node.
-    pub(crate) replica: R,
+    pub replica: R,
 }
 
 impl<R: AnyReplica + ?Sized> Context<R> {
-    pub(crate) fn registry(&self) -> &Registry {
+    pub fn registry(&self) -> &Registry {
         self.poll.registry()
+    }
+
+    pub fn node_id(&self) -> NodeId {
+        self.shared.node
+    }
+
+    /// The value of `Limits.TreeBytes` that applies.
+    pub fn max_state_bytes(&self) -> usize {
+        self.shared.max_state_bytes
+    }
+
+    pub const fn disk_queue_bytes(&self) -> usize {
+        self.disk_queue_bytes
+    }
+
+    pub const fn tls(&self) -> Option<&NodeTls> {
+        self.tls.as_ref()
+    }
+
+    pub fn frontend_ports(&self) -> impl Iterator<Item = Port> + use<R> {
+        self.frontend_ports.iter()
+    }
+
+    /// Adds an event that the event loop passes to the node when the handler returns.
+    pub fn push_event(&mut self, event: Event) {
+        self.pending_events.push_back(event);
     }
 
     /// Connects to a message port with TLS, which the node must have. The handler of that port
@@ -54,24 +81,17 @@ impl<R: AnyReplica + ?Sized> Context<R> {
     }
 
     /// `None` unless the port's connections go through the handshake thread.
-    pub(crate) fn port_tls(&self, port: Port) -> Option<PortTls> {
+    pub fn port_tls(&self, port: Port) -> Option<PortTls> {
         match port {
             Port::Election => None,
             Port::Messages => self.tls.clone().map(PortTls::Messages),
             Port::Requests => self.tls.clone().map(PortTls::Requests),
-            Port::ZooKeeper => {
-                let tls = self.zookeeper_tls.clone().filter(ZooKeeperTls::has_port_unification)?;
-                Some(PortTls::ZooKeeper { tls, accepts_plain_text: true })
-            }
-            Port::ZooKeeperTls => {
-                let tls = self.zookeeper_tls.clone()?;
-                Some(PortTls::ZooKeeper { tls, accepts_plain_text: false })
-            }
+            Port::Frontend(index) => self.frontend_ports.tls(index),
         }
     }
 
     /// The latest membership known to this node.
-    pub(crate) fn latest_members(&self) -> &Membership {
+    pub fn latest_members(&self) -> &Membership {
         self.replica.node().ensemble().latest()
     }
 
@@ -84,14 +104,14 @@ impl<R: AnyReplica + ?Sized> Context<R> {
     ) -> Option<SocketAddr> {
         let Self { now, name_cache, replica, shared, .. } = self;
         let address = address_of(replica.node().ensemble().member(node)?);
-        shared.published.may_contact(address).then(|| name_cache.lookup(address, now.at))?
+        shared.peer_policy.may_contact(address).then(|| name_cache.lookup(address, now.at))?
     }
 
     /// The addresses at which a member may receive datagrams. Omits names that are not resolved.
     pub(crate) fn resolve_election_addrs(&mut self, node: NodeId) -> Vec<SocketAddr> {
         let Self { now, name_cache, replica, shared, .. } = self;
         let mut addresses = replica.node().ensemble().election_addresses(node);
-        addresses.retain(|address| shared.published.may_contact(address));
+        addresses.retain(|address| shared.peer_policy.may_contact(address));
         addresses.into_iter().filter_map(|name| name_cache.lookup(name, now.at)).collect()
     }
 
@@ -102,7 +122,7 @@ impl<R: AnyReplica + ?Sized> Context<R> {
 
     /// The current status of the node, without the secret numbers with which members prove that
     /// their disks are not old copies.
-    pub(crate) fn status(&self) -> Status {
+    pub fn status(&self) -> Status {
         let mut status = self.telemetry.enrich_and_redact_status(self.now, self.replica.status());
         use_recorded_client_addrs(&mut status);
         status

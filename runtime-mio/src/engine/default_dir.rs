@@ -12,7 +12,7 @@ use zabkeeper_core::zab::{Membership, Position};
 
 /// Fails if a node would form an ensemble in its default directory, although another default
 /// directory in the same folder belongs to an ensemble.
-pub(crate) fn check_default_dir(config: &ServerConfig) -> Result<(), StartError> {
+pub fn check_default_dir(config: &ServerConfig) -> Result<(), StartError> {
     let dir = &config.data_dir;
     let is_default = dir.ends_with(format!("{DEFAULT_DATA_DIR}/{}", config.node.get()));
     let Some(folder) = dir.parent().filter(|_| is_default) else { return Ok(()) };

@@ -30,7 +30,7 @@ use super::monitoring::loop_timing::LoopPhase;
 use super::node_tls::{self, TlsWatcher};
 use super::peer::handler::PeerHandler;
 use super::port_handler::PortHandler;
-use super::ports::{self, PORT_SPECS, Port, PortSpec, handler_specs};
+use super::ports::{self, PORT_SPECS, Port};
 use super::shutdown::{ClientActivity, ClientDrain, ShutdownStage, enqueue_final_checkpoint};
 use crate::event_log::halt_level;
 use crate::metrics::Counter;
@@ -73,7 +73,7 @@ impl<F> PortHandlers<F> {
         match port {
             Port::Election => &mut self.election,
             Port::Messages => &mut self.peers,
-            Port::Requests | Port::ZooKeeper | Port::ZooKeeperTls => self.clients.ports(),
+            Port::Requests | Port::Frontend(_) => self.clients.ports(),
         }
     }
 }
@@ -244,7 +244,8 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
     fn wait_for_events(&mut self, events: &mut Events) -> io::Result<()> {
         let Self { cx, handlers, .. } = self;
         cx.replica.pause_checkpoints(self.disk.has_checkpoint_backlog());
-        let is_busy = handler_specs().any(|spec| handlers.for_port(spec.port).has_pending_work(cx));
+        let is_busy =
+            PORT_SPECS.iter().any(|spec| handlers.for_port(spec.port).has_pending_work(cx));
         let timeout = if is_busy
             || self.listeners.has_pending_accepts()
             || self.disk.has_pending_commands()
@@ -272,11 +273,11 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
         for event in events {
             match ports::decode_token(event.token()) {
                 None => is_woken = true,
-                Some((spec, ports::LISTENER_CONN_ID)) if spec.max_accepts_per_iteration > 0 => {
-                    self.listeners.mark_ready(spec.port)
+                Some((port, ports::LISTENER_CONN_ID)) if port != Port::Election => {
+                    self.listeners.mark_ready(port)
                 }
-                Some((spec, conn)) => {
-                    self.handlers.for_port(spec.port).on_ready(&mut self.cx, conn, event);
+                Some((port, conn)) => {
+                    self.handlers.for_port(port).on_ready(&mut self.cx, conn, event)
                 }
             }
         }
@@ -288,31 +289,32 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
     fn read_ports(&mut self, class: PortClass) {
         for spec in PORT_SPECS.iter().filter(|spec| spec.class == class) {
             if self.listeners.has_pending_accepts() {
-                self.accept_connections(spec);
-            }
-            if !spec.has_own_handler {
-                continue;
+                self.accept_connections(spec.port);
             }
             self.handlers.for_port(spec.port).begin_iteration(&mut self.cx);
             while self.handlers.for_port(spec.port).read(&mut self.cx) {
                 self.drain_events();
             }
         }
+        if class == PortClass::Clients && self.listeners.has_pending_accepts() {
+            self.cx.frontend_ports.iter().for_each(|port| self.accept_connections(port));
+        }
     }
 
     #[cold]
-    fn accept_connections(&mut self, spec: &PortSpec) {
+    fn accept_connections(&mut self, port: Port) {
+        let spec = port.spec();
         for _ in 0..spec.max_accepts_per_iteration {
-            let is_accepting = self.handlers.clients.is_accepting(spec.port);
-            match self.listeners.accept(&mut self.cx, spec.port, is_accepting) {
+            let is_accepting = self.handlers.clients.is_accepting(port);
+            match self.listeners.accept(&mut self.cx, port, is_accepting) {
                 AcceptResult::Connection(stream, from) => {
                     if let Some(handshakes) = &self.cx.handshakes
-                        && let Some(tls) = self.cx.port_tls(spec.port)
+                        && let Some(tls) = self.cx.port_tls(port)
                     {
                         handshakes.accept(tls, stream, from);
                         continue;
                     }
-                    self.handlers.for_port(spec.port).accept(&mut self.cx, spec.port, stream, from);
+                    self.handlers.for_port(port).accept(&mut self.cx, port, stream, from);
                     self.drain_events();
                 }
                 AcceptResult::Nothing => return,
@@ -320,7 +322,7 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
                     if spec.class == PortClass::Nodes
                         && self.handlers.clients.evict_client(&mut self.cx)
                     {
-                        self.listeners.mark_ready(spec.port);
+                        self.listeners.mark_ready(port);
                     }
                     return;
                 }
@@ -330,7 +332,7 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
 
     /// Passes on the connections that the handshake thread returns, as many as a port would accept.
     fn process_handshakes(&mut self) {
-        for spec in handler_specs() {
+        for spec in &PORT_SPECS {
             for _ in 0..spec.max_accepts_per_iteration {
                 if !node_tls::deliver_outcome(&mut self.cx, spec, self.handlers.for_port(spec.port))
                 {
@@ -344,7 +346,7 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
 
     fn check_tls(&mut self) {
         if self.tls_watcher.is_check_due(&self.cx) {
-            for spec in handler_specs() {
+            for spec in &PORT_SPECS {
                 self.handlers.for_port(spec.port).on_tls_check(&mut self.cx);
                 self.drain_events();
             }
@@ -352,7 +354,7 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
     }
 
     fn write_ports(&mut self, class: PortClass) {
-        for spec in handler_specs().filter(|spec| spec.class == class) {
+        for spec in PORT_SPECS.iter().filter(|spec| spec.class == class) {
             self.handlers.for_port(spec.port).write(&mut self.cx);
             self.drain_events();
         }
@@ -363,7 +365,7 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
         let now = self.cx.now.at;
         if let Some(due_at) = self.next_sweep_at.take_if(|at| *at <= now) {
             self.listeners.resume();
-            for spec in handler_specs() {
+            for spec in &PORT_SPECS {
                 if now.since(due_at) > MAX_ORDINARY_SWEEP_DELAY {
                     self.handlers.for_port(spec.port).postpone_deadlines(now, now.since(due_at));
                 }
@@ -378,7 +380,7 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
         if self.listeners.is_paused() {
             self.next_sweep_at = Some(next_regular);
         }
-        for spec in handler_specs() {
+        for spec in &PORT_SPECS {
             let wanted_at = self.handlers.for_port(spec.port).next_sweep_at(next_regular);
             self.next_sweep_at = Instant::earliest([self.next_sweep_at, wanted_at]);
         }
@@ -504,7 +506,7 @@ impl<A: Application + 'static, F: Frontend<A>> EventLoop<A, F> {
             Action::Checkpoint(checkpoint) => disk.enqueue(StorageCommand::Checkpoint(checkpoint)),
             Action::Note(note) => cx.log_note(&note),
             Action::Halt(reason) => {
-                let text = if cx.shared.published.runs_from_zoo_cfg() {
+                let text = if cx.shared.peer_policy.follows_zoo_cfg() {
                     describe_halt_for_zoo_cfg(&reason)
                 } else {
                     reason.to_string()

@@ -7,11 +7,11 @@ use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Replica};
 use zabkeeper_core::types::RequestId;
 
-pub(crate) type AppContext<A> = Context<Replica<A>>;
+pub type AppContext<A> = Context<Replica<A>>;
 
 /// Serves the client ports, supplies the node with requests, and takes their results. The methods
 /// are in the order in which an iteration of the event loop calls them.
-pub(crate) trait Frontend<A: Application + 'static> {
+pub trait Frontend<A: Application + 'static> {
     /// True if the application is a user's. It then gets large stacks and a thread for its jobs, and
     /// a panic is not taken for a bug in the node.
     const RUNS_USER_CODE: bool = false;

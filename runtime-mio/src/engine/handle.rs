@@ -3,19 +3,25 @@
 use super::exit_reason::ExitReason;
 use super::monitoring::disk_space::{DiskSpace, disk_space};
 use super::shared::EngineShared;
+use crate::host_filter::HostFilter;
+use crate::metrics::Metrics;
+use crate::storage::StorageEngine;
+use crate::tls::NodeTls;
 use mio::Waker;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, PoisonError};
 use zabkeeper_core::types::{NodeId, Txid};
 use zabkeeper_core::zab::{Member, Membership, ProbeResult, Status};
 
 /// Maximum number of queued requests from this process. If a queue is full, callers block.
-pub(crate) const INBOX_CAPACITY: usize = 1024;
+pub const INBOX_CAPACITY: usize = 1024;
 
 #[derive(Clone, Debug)]
-pub(crate) struct EngineHandle {
+pub struct EngineHandle {
     pub(super) inbox_sender: SyncSender<EngineRequest>,
     pub(super) waker: Arc<Waker>,
     pub(crate) shared: Arc<EngineShared>,
@@ -26,7 +32,7 @@ pub(crate) struct EngineHandle {
 pub struct NotRunningError;
 
 #[derive(Debug)]
-pub(crate) enum EngineRequest {
+pub enum EngineRequest {
     Status(SyncSender<Status>),
     ProbeResults(Vec<ProbeResult>),
     Located(BTreeMap<NodeId, Member>),
@@ -36,36 +42,70 @@ pub(crate) enum EngineRequest {
 }
 
 impl EngineHandle {
-    pub(crate) fn send_request(&self, request: EngineRequest) -> Result<(), NotRunningError> {
+    pub fn send_request(&self, request: EngineRequest) -> Result<(), NotRunningError> {
         self.inbox_sender.send(request).map_err(|_| NotRunningError)?;
         self.wake();
         Ok(())
     }
 
     /// Makes the event loop read its own inbox, and that of its frontend.
-    pub(crate) fn wake(&self) {
+    pub fn wake(&self) {
         // This fails only if the system lacks resources. The request is already in its queue, and
         // the event loop takes it after the next wake-up.
         let _ = self.waker.wake();
     }
 
-    pub(crate) fn status(&self) -> Result<Status, NotRunningError> {
+    pub fn status(&self) -> Result<Status, NotRunningError> {
         let (reply_sender, status) = sync_channel(1);
         self.send_request(EngineRequest::Status(reply_sender))?;
         status.recv().map_err(|_| NotRunningError)
     }
 
-    pub(crate) fn disk_space(&self) -> Option<DiskSpace> {
+    pub fn node_id(&self) -> NodeId {
+        self.shared.node
+    }
+
+    /// Like [`Self::wake`], for a thread that must not keep the node's shared data alive.
+    pub fn waker(&self) -> Arc<Waker> {
+        Arc::clone(&self.waker)
+    }
+
+    pub fn data_dir(&self) -> &Path {
+        &self.shared.data_dir
+    }
+
+    pub fn storage_engine(&self) -> StorageEngine {
+        self.shared.storage_engine
+    }
+
+    pub fn metrics(&self) -> &Arc<Metrics> {
+        &self.shared.metrics
+    }
+
+    /// The address at which this process can always reach the node's client port.
+    pub fn local_request_addr(&self) -> SocketAddr {
+        self.shared.local_request_addr
+    }
+
+    pub fn tls(&self) -> Option<&NodeTls> {
+        self.shared.tls.as_ref()
+    }
+
+    pub fn host_filter(&self) -> Option<&HostFilter> {
+        self.shared.host_filter.as_ref()
+    }
+
+    pub fn disk_space(&self) -> Option<DiskSpace> {
         let dir = self.shared.data_dir.clone();
         self.shared.disk_space.query(move || disk_space(&dir))
     }
 
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         // An error means that the node has already stopped.
         let _ = self.send_request(EngineRequest::Stop);
     }
 
-    pub(crate) fn exit_reason(&self) -> Option<ExitReason> {
+    pub fn exit_reason(&self) -> Option<ExitReason> {
         self.shared.exit_reason.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }

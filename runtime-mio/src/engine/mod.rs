@@ -15,6 +15,7 @@
 //! - `context`: the context that all parts share
 
 pub(crate) mod address_change;
+pub(crate) mod bound_node;
 pub(crate) mod context;
 pub(crate) mod default_dir;
 pub(crate) mod diagnostics;
@@ -23,19 +24,20 @@ mod election;
 mod event_loop;
 pub(crate) mod exit_reason;
 pub(crate) mod frontend;
+pub(crate) mod frontend_port;
 pub(crate) mod handle;
 mod job_thread;
 pub(crate) mod join;
 mod listeners;
 pub(crate) mod monitoring;
 mod node_tls;
-pub(crate) mod operator;
+pub mod operator;
 pub(crate) mod operator_conn;
 mod peer;
+pub(crate) mod peer_policy;
 pub(crate) mod port_handler;
 pub(crate) mod ports;
 pub(crate) mod protocol_error;
-pub(crate) mod published;
 pub(crate) mod replica;
 pub(crate) mod resources;
 pub(crate) mod shared;

@@ -5,7 +5,7 @@ use super::context::Context;
 use super::port_handler::PortHandler;
 use super::ports::{Port, PortSpec};
 use crate::metrics::Counter;
-use crate::tls::{Failure, NodeTls, Outcome, ZooKeeperTls};
+use crate::tls::{Failure, ListenerTls, NodeTls, Outcome};
 use log::Level;
 
 /// Passes one result of the handshake thread to the handler of a port. Returns false if there is
@@ -24,12 +24,14 @@ pub(super) fn deliver_outcome<R>(
     }
     match outcome {
         Outcome::Plain(stream, from) => handler.accept(cx, spec.port, stream, from),
-        Outcome::PlainZooKeeper(stream, from) => handler.accept(cx, Port::ZooKeeper, stream, from),
+        Outcome::PlainAtFrontend(index, stream, from) => {
+            handler.accept(cx, Port::Frontend(index), stream, from);
+        }
         Outcome::Accepted(established) => handler.accept_tls(cx, established),
         Outcome::Dialed(id, result) => handler.on_dialed(cx, id, result),
-        Outcome::Failed(Failure { counter, text, is_zookeeper }) => {
-            let port = if is_zookeeper { Port::ZooKeeperTls } else { spec.port };
-            let text = format!("{text} ({})", port.spec().config_key);
+        Outcome::Failed(Failure { counter, text, frontend_port }) => {
+            let config_key = frontend_port.and_then(|index| cx.frontend_ports.config_key(index));
+            let text = format!("{text} ({})", config_key.unwrap_or(spec.config_key));
             cx.telemetry.log_and_count(counter, Level::Warn, cx.now, &text);
         }
     }
@@ -48,11 +50,11 @@ impl TlsWatcher {
         if cx.handshakes.is_none() {
             return false;
         }
-        let (node, zookeeper) = (cx.tls.as_ref(), cx.zookeeper_tls.as_ref());
-        let count =
-            node.map_or(0, NodeTls::check_count) + zookeeper.map_or(0, ZooKeeperTls::check_count);
+        let (node, listeners) = (cx.shared.tls.as_ref(), || cx.frontend_ports.distinct_tls());
+        let count = node.map_or(0, NodeTls::check_count)
+            + listeners().map(ListenerTls::check_count).sum::<u64>();
         let failed_reloads = node.map_or(0, NodeTls::failed_reloads)
-            + zookeeper.map_or(0, |tls| tls.reload_failures().count());
+            + listeners().map(ListenerTls::failed_reloads).sum::<u64>();
         let metrics = cx.telemetry.metrics();
         let uncounted = failed_reloads - metrics.count(Counter::TlsReloadFailed);
         metrics.add(Counter::TlsReloadFailed, uncounted);

@@ -8,10 +8,10 @@ use zabkeeper_core::zab::{Addresses, AdminRequest, ChangeError, ChangeStep, Memb
 use zabkeeper_tree::api::{OperatorRequest, Refusal, RequestResult, Response};
 
 /// The result for the operator if a request is not accepted.
-pub(crate) type RejectionResult = Box<RequestResult<Response>>;
+pub type RejectionResult = Box<RequestResult<Response>>;
 
 /// Returns the request that the caller must pass to the node, if there is one.
-pub(crate) fn check(
+pub fn check(
     cx: &mut Context,
     request: OperatorRequest,
 ) -> Result<Option<AdminRequest>, RejectionResult> {
@@ -57,7 +57,7 @@ fn check_application(members: &Membership, steps: &[ChangeStep]) -> Result<(), R
     Ok(())
 }
 
-pub(crate) fn log_request(sender: &str, request: &AdminRequest) {
+pub fn log_request(sender: &str, request: &AdminRequest) {
     log::info!("audit: {sender} {}", event_log::describe_admin_request(request));
 }
 

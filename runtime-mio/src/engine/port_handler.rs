@@ -11,7 +11,7 @@ use zabkeeper_core::types::{ConnId, Instant, Micros};
 /// The handler of a port, which owns the port's connections and their buffers. It adds events for
 /// the node to [`Context::pending_events`], and the event loop passes them to the node after each
 /// call.
-pub(crate) trait PortHandler<R> {
+pub trait PortHandler<R> {
     /// Takes over a new plain-text connection to `port`, whatever the TLS mode is.
     fn accept(&mut self, cx: &mut Context<R>, port: Port, stream: TcpStream, from: SocketAddr);
 

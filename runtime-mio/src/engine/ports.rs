@@ -1,5 +1,5 @@
-//! The ports on which a node listens. A new port needs a row in [`PORT_SPECS`], an address in the
-//! configuration, and a handler in the event loop's `PortHandlers`.
+//! The ports on which a node listens: the three in [`PORT_SPECS`], which every node has, and those
+//! that its frontend adds.
 
 use crate::config::ServerConfig;
 use crate::net::PortClass;
@@ -7,14 +7,13 @@ use mio::Token;
 use zabkeeper_core::types::ConnId;
 use zabkeeper_core::zab::Member;
 
-/// All ports, in the order in which each loop iteration serves them.
-pub(crate) static PORT_SPECS: [PortSpec; 5] = [
+/// The ports of every node, in the order in which each loop iteration serves them.
+pub(crate) static PORT_SPECS: [PortSpec; 3] = [
     PortSpec {
         port: Port::Election,
         config_key: "ElectionAddr",
         purpose: "election, UDP",
-        configured_addr: Some(|_, own| own.election_addr()),
-        has_own_handler: true,
+        configured_addr: |_, own| own.election_addr(),
         class: PortClass::Nodes,
         max_accepts_per_iteration: 0,
     },
@@ -22,8 +21,7 @@ pub(crate) static PORT_SPECS: [PortSpec; 5] = [
         port: Port::Messages,
         config_key: "MessageAddr",
         purpose: "messages",
-        configured_addr: Some(|_, own| own.message_addr()),
-        has_own_handler: true,
+        configured_addr: |_, own| own.message_addr(),
         class: PortClass::Nodes,
         // The number of unidentified connections is limited: beyond the limit, each new connection
         // displaces an older one. Accept only a quarter of the limit per loop iteration, so that a
@@ -34,39 +32,19 @@ pub(crate) static PORT_SPECS: [PortSpec; 5] = [
         port: Port::Requests,
         config_key: "RequestAddr",
         purpose: "requests",
-        configured_addr: Some(|config, _| &config.request_addr),
-        has_own_handler: true,
-        class: PortClass::Clients,
-        max_accepts_per_iteration: 64,
-    },
-    PortSpec {
-        port: Port::ZooKeeper,
-        config_key: "ZooKeeperAddr",
-        purpose: "ZooKeeper",
-        configured_addr: None,
-        has_own_handler: false,
-        class: PortClass::Clients,
-        max_accepts_per_iteration: 64,
-    },
-    PortSpec {
-        port: Port::ZooKeeperTls,
-        config_key: "ZooKeeper.Tls.Addr",
-        purpose: "ZooKeeper with TLS",
-        configured_addr: None,
-        has_own_handler: false,
+        configured_addr: |config, _| &config.request_addr,
         class: PortClass::Clients,
         max_accepts_per_iteration: 64,
     },
 ];
 
-/// A port. The value is its index in [`PORT_SPECS`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Port {
+pub enum Port {
     Election,
     Messages,
     Requests,
-    ZooKeeper,
-    ZooKeeperTls,
+    /// A [`FrontendPort`](super::frontend_port::FrontendPort), with its index in the frontend's list.
+    Frontend(u8),
 }
 
 /// Returns a port's address as `host:port`, from the configuration or from the node's own entry in
@@ -80,10 +58,7 @@ pub(crate) struct PortSpec {
     pub(crate) config_key: &'static str,
     /// The purpose of the port, as shown in the log.
     pub(crate) purpose: &'static str,
-    /// `None` for an optional port, which has a configuration of its own.
-    pub(crate) configured_addr: Option<AddressGetter>,
-    /// False if the port passes its connections to the handler of another port.
-    pub(crate) has_own_handler: bool,
+    pub(crate) configured_addr: AddressGetter,
     pub(crate) class: PortClass,
     /// Maximum number of connections accepted per loop iteration. 0 for UDP, which has no
     /// connections.
@@ -97,41 +72,47 @@ pub(crate) const WAKER_TOKEN: Token = Token(usize::MAX);
 /// Number of low bits in a token that contain the connection id. The higher bits contain the port.
 const CONN_ID_BITS: u32 = usize::BITS - 3;
 
-const _: () =
-    assert!(PORT_SPECS.len() < WAKER_TOKEN.0 >> CONN_ID_BITS, "the last number is the waker's");
+/// The last number that these bits can have is the waker's.
+pub(super) const MAX_FRONTEND_PORTS: usize = (WAKER_TOKEN.0 >> CONN_ID_BITS) - PORT_SPECS.len();
 
 impl Port {
+    /// A frontend's port has the handler and the limits of the native port.
     pub(crate) fn spec(self) -> &'static PortSpec {
-        let [election, messages, requests, zookeeper, zookeeper_tls] = &PORT_SPECS;
+        let [election, messages, requests] = &PORT_SPECS;
         match self {
             Self::Election => election,
             Self::Messages => messages,
-            Self::Requests => requests,
-            Self::ZooKeeper => zookeeper,
-            Self::ZooKeeperTls => zookeeper_tls,
+            Self::Requests | Self::Frontend(_) => requests,
         }
     }
 
-    pub(crate) const fn is_zookeeper(self) -> bool {
-        matches!(self, Self::ZooKeeper | Self::ZooKeeperTls)
+    pub const fn is_frontend(self) -> bool {
+        matches!(self, Self::Frontend(_))
     }
 
     /// The token of a connection, or of the port itself.
     #[allow(clippy::cast_possible_truncation, reason = "connections are numbered far below 2^61")]
-    pub(crate) const fn token(self, conn: ConnId) -> Token {
-        Token((self as usize) << CONN_ID_BITS | conn.get() as usize)
+    pub const fn token(self, conn: ConnId) -> Token {
+        let index = match self {
+            Self::Election => 0,
+            Self::Messages => 1,
+            Self::Requests => 2,
+            Self::Frontend(index) => PORT_SPECS.len() + index as usize,
+        };
+        Token(index << CONN_ID_BITS | conn.get() as usize)
     }
 }
 
-/// One port for each handler, so that each handler is served once per loop iteration.
-pub(crate) fn handler_specs() -> impl Iterator<Item = &'static PortSpec> {
-    PORT_SPECS.iter().filter(|spec| spec.has_own_handler)
-}
-
 /// The port and the connection to which a token belongs. `None` for the waker.
-pub(crate) fn decode_token(token: Token) -> Option<(&'static PortSpec, ConnId)> {
-    let conn = token.0 & !(usize::MAX << CONN_ID_BITS);
-    Some((PORT_SPECS.get(token.0 >> CONN_ID_BITS)?, ConnId::new(conn as u64)))
+#[allow(clippy::cast_possible_truncation, reason = "the port has three bits")]
+pub(crate) fn decode_token(token: Token) -> Option<(Port, ConnId)> {
+    let (index, conn) = (token.0 >> CONN_ID_BITS, token.0 & !(usize::MAX << CONN_ID_BITS));
+    let port = match index.checked_sub(PORT_SPECS.len()) {
+        None => PORT_SPECS.get(index)?.port,
+        Some(MAX_FRONTEND_PORTS..) => return None,
+        Some(index) => Port::Frontend(index as u8),
+    };
+    Some((port, ConnId::new(conn as u64)))
 }
 
 #[cfg(test)]
@@ -140,11 +121,10 @@ mod tests {
 
     #[test]
     fn token_round_trips_port_and_connection() {
-        for (index, spec) in PORT_SPECS.iter().enumerate() {
-            assert_eq!(spec.port as usize, index, "{}", spec.config_key);
+        let frontend_ports = (0..).take(MAX_FRONTEND_PORTS).map(Port::Frontend);
+        for port in PORT_SPECS.iter().map(|spec| spec.port).chain(frontend_ports) {
             for conn in [0, 1, (1 << 61) - 1].map(ConnId::new) {
-                let (decoded_spec, decoded_conn) = decode_token(spec.port.token(conn)).unwrap();
-                assert_eq!((decoded_spec.port, decoded_conn), (spec.port, conn));
+                assert_eq!(decode_token(port.token(conn)), Some((port, conn)));
             }
         }
         assert!(decode_token(WAKER_TOKEN).is_none());

@@ -6,7 +6,7 @@ use zabkeeper_proto::{DecodeError, FrameError};
 
 /// The reason why received bytes are not a valid message.
 #[derive(Debug)]
-pub(crate) enum ProtocolError {
+pub enum ProtocolError {
     Frame(FrameError),
     Body(DecodeError),
 }
@@ -26,7 +26,7 @@ impl ProtocolError {
     }
 
     /// The counter for this error on a client's connection.
-    pub(crate) const fn client_counter(&self) -> Counter {
+    pub const fn client_counter(&self) -> Counter {
         match self {
             Self::Body(DecodeError::Version { .. } | DecodeError::VersionRejected(_)) => {
                 Counter::ClientVersion

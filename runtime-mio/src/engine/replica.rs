@@ -7,7 +7,7 @@ use zabkeeper_core::types::{NodeId, Txid};
 use zabkeeper_core::zab::{Node, Status};
 
 /// The methods of [`Replica`] with the same names.
-pub(crate) trait AnyReplica: 'static {
+pub trait AnyReplica: 'static {
     fn node(&self) -> &Node;
     fn status(&self) -> Status;
     fn report_reachable(&mut self, version: Txid, nodes: Vec<NodeId>);

@@ -2,7 +2,7 @@
 
 use super::exit_reason::ExitReason;
 use super::monitoring::disk_space::DiskSpaceMonitor;
-use super::published::Published;
+use super::peer_policy::PeerPolicy;
 use crate::host_filter::HostFilter;
 use crate::metrics::Metrics;
 use crate::storage::StorageEngine;
@@ -23,7 +23,7 @@ pub(crate) struct EngineShared {
     /// The address at which this process can always reach the node's client port.
     pub(crate) local_request_addr: SocketAddr,
     pub(crate) tls: Option<NodeTls>,
-    pub(crate) published: Published,
+    pub(crate) peer_policy: PeerPolicy,
     pub(crate) host_filter: Option<HostFilter>,
     pub(super) exit_reason: Mutex<Option<ExitReason>>,
 }

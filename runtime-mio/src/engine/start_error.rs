@@ -1,6 +1,6 @@
 //! The reasons why a node cannot start, and their exit codes.
 
-use super::ports::Port;
+use crate::config::ConfigError;
 use crate::exit_code;
 use crate::storage::{OpenError, describe_application};
 use crate::tls::TlsError;
@@ -15,6 +15,8 @@ use zabkeeper_core::zab::RestoreError;
 #[non_exhaustive]
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub enum StartError {
+    /// A field of the configuration that only `zabkeeper-server` reads is invalid.
+    Config(ConfigError),
     /// The configured node is not in the configured membership.
     NotMember(NodeId),
     /// The node cannot listen on an address.
@@ -86,11 +88,13 @@ pub enum StartError {
 }
 
 impl StartError {
-    pub(crate) fn spawn_failed(error: io::Error) -> Self {
+    #[doc(hidden)]
+    pub fn spawn_failed(error: io::Error) -> Self {
         Self::System { what: "start a thread", error }
     }
 
-    pub(crate) fn socket_setup_failed(error: io::Error) -> Self {
+    #[doc(hidden)]
+    pub fn socket_setup_failed(error: io::Error) -> Self {
         Self::System { what: "watch the sockets", error }
     }
 
@@ -108,6 +112,7 @@ impl StartError {
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::NotMember(_)
+            | Self::Config(_)
             | Self::Joining(_)
             | Self::AmbiguousJoin(_)
             | Self::ZooKeeperConfig(_)
@@ -207,6 +212,7 @@ impl fmt::Display for StartError {
                  start the version that wrote it, put removed fields back, or give new fields \
                  #[serde(default)]"
             ),
+            Self::Config(error) => write!(f, "{error}"),
             Self::Tls(error) => write!(f, "{error}"),
             Self::Storage(error) => write!(f, "{error}"),
             Self::State { error: error @ LoadError::Unsupported(_), .. } => {
@@ -227,8 +233,7 @@ impl fmt::Display for StartError {
 }
 
 fn bind_hint(field: &str, error: &io::Error) -> Option<&'static str> {
-    let is_zookeeper =
-        [Port::ZooKeeper, Port::ZooKeeperTls].iter().any(|it| it.spec().config_key == field);
+    let is_zookeeper = field.starts_with("ZooKeeper");
     match error.kind() {
         io::ErrorKind::AddrInUse if is_zookeeper => Some(
             "another process uses the port, perhaps ZooKeeper: stop it, or choose another port",

@@ -61,7 +61,7 @@ impl ReadyLoop {
 
 /// Dropping this value stops the node, and waits until its thread has ended.
 #[derive(Debug)]
-pub(crate) struct NodeThread {
+pub struct NodeThread {
     handle: EngineHandle,
     thread: Option<JoinHandle<ExitReason>>,
 }
@@ -92,7 +92,7 @@ impl NodeThread {
         Ok((Self { handle, thread: Some(thread) }, output))
     }
 
-    pub(crate) fn join(&mut self) -> ExitReason {
+    pub fn join(&mut self) -> ExitReason {
         match self.thread.take().map(JoinHandle::join) {
             Some(Ok(reason)) => reason,
             Some(Err(panic)) => ExitReason::from_panic(&*panic),

@@ -6,18 +6,18 @@ use std::collections::btree_map::Entry;
 use zabkeeper_core::types::Micros;
 
 /// After each line about a subject, its owner calls [`AuditLimiter::take_summary`] after this time.
-pub(crate) const AUDIT_SUMMARY_INTERVAL: Micros = Micros::millis(60_000);
+pub const AUDIT_SUMMARY_INTERVAL: Micros = Micros::millis(60_000);
 
 /// The events that were not logged since the last line about their subject.
 #[derive(Debug)]
-pub(crate) struct Suppressed<Event> {
-    pub(crate) count: u64,
-    pub(crate) last: Event,
+pub struct Suppressed<Event> {
+    pub count: u64,
+    pub last: Event,
 }
 
 /// Remembers the subjects that were logged recently. Its owner must limit their number.
 #[derive(Debug)]
-pub(crate) struct AuditLimiter<Subject, Event> {
+pub struct AuditLimiter<Subject, Event> {
     subjects: BTreeMap<Subject, Option<Suppressed<Event>>>,
 }
 
@@ -28,22 +28,21 @@ impl<Subject, Event> Default for AuditLimiter<Subject, Event> {
 }
 
 impl<Subject: Ord, Event> AuditLimiter<Subject, Event> {
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.subjects.len()
     }
 
-    #[cfg(test)]
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.subjects.is_empty()
     }
 
-    pub(crate) fn contains(&self, subject: &Subject) -> bool {
+    pub fn contains(&self, subject: &Subject) -> bool {
         self.subjects.contains_key(subject)
     }
 
     /// Returns the event if it is the first about its subject, and so must be logged now.
     /// Otherwise, it counts `count` times in the next summary.
-    pub(crate) fn admit(&mut self, subject: Subject, count: u64, event: Event) -> Option<Event> {
+    pub fn admit(&mut self, subject: Subject, count: u64, event: Event) -> Option<Event> {
         match self.subjects.entry(subject) {
             Entry::Vacant(entry) => {
                 entry.insert(None);
@@ -58,7 +57,7 @@ impl<Subject: Ord, Event> AuditLimiter<Subject, Event> {
     }
 
     /// Forgets the subject if nothing was suppressed.
-    pub(crate) fn take_summary<Key>(&mut self, subject: &Key) -> Option<Suppressed<Event>>
+    pub fn take_summary<Key>(&mut self, subject: &Key) -> Option<Suppressed<Event>>
     where
         Subject: Borrow<Key>,
         Key: Ord + ?Sized,

@@ -1,11 +1,10 @@
 //! The texts of a node's log lines, and the limit on their number.
 
-mod audit_limiter;
+pub(crate) mod audit_limiter;
 mod descriptions;
 mod note_lines;
 mod rate_limiter;
 
-pub(crate) use audit_limiter::{AUDIT_SUMMARY_INTERVAL, AuditLimiter, Suppressed};
 pub(crate) use descriptions::{
     describe_admin_request, describe_close_reason, describe_rejection, follows_zoo_cfg,
     format_members, halt_level, rejection_level,

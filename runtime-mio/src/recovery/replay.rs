@@ -4,10 +4,10 @@ use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::zab::{Entry, EntryBody};
 
 /// Only a newer release knows the entry's command.
-pub(crate) struct UnknownCommand;
+pub struct UnknownCommand;
 
 /// Returns the response if the entry is a command.
-pub(crate) fn apply_entry<A: Application>(
+pub fn apply_entry<A: Application>(
     app: &mut A,
     entry: &Entry,
 ) -> Result<Option<A::Response>, UnknownCommand> {

@@ -6,43 +6,43 @@ use zabkeeper_core::types::Txid;
 use zabkeeper_core::zab::{Entry, Log};
 
 /// JSON in the data directory.
-pub(crate) const RESTORE_POINT_FILE: &str = "restored-from";
+pub const RESTORE_POINT_FILE: &str = "restored-from";
 /// Limits the size of a restore point, which is part of each report.
 const MAX_EPOCHS: usize = 32;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct RestorePoint {
+pub struct RestorePoint {
     /// The new ensemble.
-    pub(crate) cluster: u64,
+    pub cluster: u64,
     /// Comes from the clock, so no decision may rest on it. It is a part of the stored file.
-    pub(crate) first_revision: u64,
+    pub first_revision: u64,
     /// The ensemble from which the data comes, if any, and how far that had come.
-    pub(crate) source_cluster: Option<u64>,
-    pub(crate) source_epoch: u64,
-    pub(crate) source_revision: u64,
+    pub source_cluster: Option<u64>,
+    pub source_epoch: u64,
+    pub source_revision: u64,
     /// The last epochs in the log of the source. A backup has no log.
     #[serde(default)]
-    pub(crate) source_log: Vec<EpochSummary>,
+    pub source_log: Vec<EpochSummary>,
 }
 
 /// The entries that a log has of one epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct EpochSummary {
-    pub(crate) epoch: u64,
-    pub(crate) last_counter: u64,
+pub struct EpochSummary {
+    pub epoch: u64,
+    pub last_counter: u64,
     /// The digest of the history up to the first of these entries, unless that has been pruned. It
     /// tells two leaders apart if old copies of directories have used the epoch again.
-    pub(crate) first_digest: Option<u64>,
+    pub first_digest: Option<u64>,
 }
 
 impl RestorePoint {
     /// True after `restore`, and false after `recover`.
-    pub(crate) const fn is_from_backup(&self) -> bool {
+    pub const fn is_from_backup(&self) -> bool {
         self.source_log.is_empty()
     }
 
     /// True if the log of the source shows that it lacks some of these entries.
-    pub(crate) fn source_lacks(&self, entries: EpochSummary) -> bool {
+    pub fn source_lacks(&self, entries: EpochSummary) -> bool {
         let Some(source) = self.source_log.iter().find(|source| source.epoch == entries.epoch)
         else {
             return self.source_log.iter().any(|source| source.epoch < entries.epoch);
@@ -55,7 +55,7 @@ impl RestorePoint {
 
 impl EpochSummary {
     /// `last` is the last entry that the log has of the epoch.
-    pub(crate) fn of(log: &Log, last: Txid) -> Self {
+    pub fn of(log: &Log, last: Txid) -> Self {
         // An empty log ends in epoch 0, which has no first entry.
         let first = Txid::new(last.epoch(), 1).and_then(|txid| log.position_at(txid));
         Self {
@@ -66,7 +66,7 @@ impl EpochSummary {
     }
 
     /// The last epochs of a log, newest first.
-    pub(crate) fn list(log: &Log) -> Vec<Self> {
+    pub fn list(log: &Log) -> Vec<Self> {
         let positions = log.iter().rev().map(Entry::position).chain([log.base().at]);
         let mut ends: Vec<_> = positions.map(|position| position.txid).collect();
         ends.dedup_by_key(|txid| txid.epoch());

@@ -114,7 +114,7 @@ impl CompressedCommands {
     }
 
     /// True if [`Self::encode_record`] would use any of these commands.
-    pub(crate) fn has_any_of(&self, entries: &[Entry]) -> bool {
+    pub fn has_any_of(&self, entries: &[Entry]) -> bool {
         !self.is_empty() && entries.iter().any(|entry| self.get(entry).is_some())
     }
 

@@ -1,12 +1,12 @@
 //! The TLS configuration of a node.
 
-use super::credentials::{CertificateSummary, Credentials, NodeFiles};
+use super::credentials::{CertificateSummary, Credentials, NodeFiles, PemIdentity};
 use super::error::TlsError;
 use super::node::NodeTls;
-use super::quorum_settings::QuorumSettings;
 use super::reload::{self, SettingsSource};
 use super::server_hosts::HostSource;
 use super::settings::TlsSettings;
+use super::source::CredentialSource;
 use std::panic::RefUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,7 +14,6 @@ use std::time::Duration;
 use zabkeeper_client::parts::Connector;
 use zabkeeper_client::parts::tls::DialConfig;
 use zabkeeper_proto::TlsMode;
-use zabkeeper_zookeeper::zoo_cfg::ZooConfig;
 
 /// The files with which a node authenticates, and whom it trusts.
 #[derive(Clone, Debug)]
@@ -37,12 +36,10 @@ impl TlsConfig {
         Self::new(dir.join("ca.crt"), dir.join("node.crt"), dir.join("node.key"))
     }
 
-    /// Uses `ssl.quorum.*` for the server with this number. `None` unless the file has
-    /// `sslQuorum=true`, and names both stores.
+    /// Takes the key and the trust from `source`, with the mode [`TlsMode::RequireInternode`].
     #[doc(hidden)]
-    pub fn from_zoo_cfg(config: &ZooConfig, server_id: u32) -> Option<Self> {
-        let quorum = QuorumSettings::from_zoo_cfg(config, server_id)?;
-        Some(Self::from_settings(TlsSettings::of_quorum(quorum)))
+    pub fn from_source(source: impl CredentialSource) -> Self {
+        Self::from_settings(TlsSettings::of_source(Arc::new(source)))
     }
 
     pub(crate) fn from_settings(settings: TlsSettings) -> Self {
@@ -158,7 +155,13 @@ impl TlsConfig {
         }))
     }
 
-    pub(super) fn load(&self) -> Result<Credentials, TlsError> {
+    /// Checks the files, and returns what [`NodeTls::pem_identity`] would.
+    #[doc(hidden)]
+    pub fn check_pem_identity(&self) -> Result<Option<PemIdentity>, TlsError> {
+        Ok(self.load()?.files.pem_identity())
+    }
+
+    fn load(&self) -> Result<Credentials, TlsError> {
         self.settings.validate()?;
         Credentials::new(NodeFiles::read(&self.settings)?, &self.settings, None)
     }

@@ -5,9 +5,8 @@ use super::issuers::TrustedCa;
 use super::lifetime::{Deadline, Lifetime, describe_remaining};
 use super::listener::Listener;
 use super::names::{NamePolicy, find_ensemble, normalize, quote};
-use super::quorum_settings::{KEY_STORE, QuorumSettings, TRUST_STORE};
-use super::quorum_stores::{QuorumIdentity, QuorumStores};
 use super::settings::TlsSettings;
+use super::source::{NodeIdentity, SourceFiles, SourceSettings};
 use super::trust::{CaTrust, NodesAndClients, NodesOnly, Trust, unix_time};
 use super::verifiers::Verifier;
 use rustls::client::Resumption;
@@ -27,32 +26,36 @@ const DEFAULT_ENSEMBLE: &str = "main";
 #[derive(PartialEq, Eq)]
 pub(super) enum NodeFiles {
     Pem(Box<CredentialFiles>),
-    Stores(Box<QuorumStores>, Box<QuorumSettings>),
+    Source(Arc<dyn SourceFiles>),
 }
 
 impl NodeFiles {
     pub(super) fn read(settings: &TlsSettings) -> Result<Self, TlsError> {
-        Ok(match &settings.quorum {
-            Some(quorum) => Self::Stores(Box::new(QuorumStores::read(quorum)?), quorum.clone()),
+        Ok(match &settings.source {
+            Some(source) => Self::Source(source.read()?),
             None => Self::Pem(Box::new(CredentialFiles::read(settings)?)),
         })
     }
 
-    /// The files that the ZooKeeper port may share. As in ZooKeeper, it never uses the quorum's.
-    pub(super) fn as_pem(&self) -> Option<&CredentialFiles> {
-        match self {
-            Self::Pem(files) => Some(files),
-            Self::Stores(..) => None,
-        }
+    pub(super) fn pem_identity(&self) -> Option<PemIdentity> {
+        let Self::Pem(files) = self else { return None };
+        Some(PemIdentity { cert: files.cert.clone(), key: files.key.clone() })
     }
+}
+
+/// A copy of the node's certificate and key, for a frontend's port that has none of its own.
+#[doc(hidden)]
+pub struct PemIdentity {
+    pub cert: TlsFile,
+    pub key: TlsFile,
 }
 
 /// The contents of the files in `Tls`.
 #[derive(PartialEq, Eq)]
 pub(super) struct CredentialFiles {
     ca: TlsFile,
-    pub(super) cert: TlsFile,
-    pub(super) key: TlsFile,
+    cert: TlsFile,
+    key: TlsFile,
     client_ca: Option<TlsFile>,
 }
 
@@ -85,25 +88,31 @@ pub struct CertificateSummary {
     /// The deadline of the last CA in `ClientCa`.
     pub(super) client_ca: Deadline,
     names: Vec<String>,
-    is_from_key_store: bool,
+    /// `None` for PEM files.
+    source: Option<SourceSettings>,
 }
 
 impl CertificateSummary {
     /// A warning with its remedy, if the certificate, its CA or the CA of clients expires soon.
     pub fn expiry_warning(&self) -> Option<String> {
-        if self.is_from_key_store {
-            return self.key_store_warning();
+        if let Some(source) = self.source {
+            return self.source_warning(source);
         }
         self.lifetime.warning(unix_time()).or_else(|| self.client_ca_warning())
     }
 
-    fn key_store_warning(&self) -> Option<String> {
+    /// The setting that has the node's CA.
+    pub(super) fn ca_setting(&self) -> &'static str {
+        self.source.map_or("Tls.Ca", |source| source.trust)
+    }
+
+    fn source_warning(&self, source: SourceSettings) -> Option<String> {
         let now = unix_time();
         if let Some(when) = self.lifetime.certificate.describe_problem(now) {
-            return Some(format!("the certificate in {} {when}; renew it", KEY_STORE.location));
+            return Some(format!("the certificate in {} {when}; renew it", source.key));
         }
         let when = self.lifetime.ca.describe_problem(now)?;
-        Some(format!("the CA of this node in {} {when}; replace it", TRUST_STORE.location))
+        Some(format!("the CA of this node in {} {when}; replace it", source.trust))
     }
 
     pub(crate) fn client_ca_warning(&self) -> Option<String> {
@@ -116,7 +125,7 @@ impl fmt::Display for CertificateSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let now = unix_time();
         let when = describe_remaining(self.lifetime.expiry(now).certificate_at, now);
-        if !self.is_from_key_store {
+        if self.source.is_none() {
             write!(f, "ensemble {}; ", self.ensemble)?;
         }
         write!(f, "the certificate for {} {when}", quote(&self.names))
@@ -150,9 +159,9 @@ impl Credentials {
                 let ensemble = previous.map(|previous| previous.summary.ensemble.as_str());
                 CheckedFiles::of_pem(files, settings, ensemble)?
             }
-            NodeFiles::Stores(stores, quorum) => {
-                let previous = previous.and_then(|previous| previous.trust.as_quorum());
-                CheckedFiles::of_stores(stores.decode(quorum, previous)?)
+            NodeFiles::Source(files) => {
+                let previous = previous.and_then(|previous| previous.trust.as_nodes_only());
+                CheckedFiles::of_source(files.decode(previous)?)
             }
         };
         let trust = Arc::new(trust);
@@ -183,16 +192,16 @@ struct CheckedFiles {
 }
 
 impl CheckedFiles {
-    fn of_stores(identity: QuorumIdentity) -> Self {
-        let QuorumIdentity { key, trust, lifetime } = identity;
+    fn of_source(identity: NodeIdentity) -> Self {
+        let NodeIdentity { key, trust, lifetime, names, settings } = identity;
         let summary = CertificateSummary {
             ensemble: DEFAULT_ENSEMBLE.to_owned(),
             lifetime,
             client_ca: Deadline::NEVER,
-            names: trust.own_names.to_list(),
-            is_from_key_store: true,
+            names,
+            source: Some(settings),
         };
-        Self { key: Arc::new(key), trust: Trust::Quorum(Box::new(trust)), summary }
+        Self { key: Arc::new(key), trust: Trust::NodesOnly(trust), summary }
     }
 
     /// `previous_ensemble` applies if the settings name none.
@@ -224,9 +233,8 @@ impl CheckedFiles {
             Lifetime { certificate: trust.node_issuers.chain_deadline(chain), ca: trust.own_ca };
         let client_cas = client_roots.iter().flat_map(TrustedCa::all_of);
         let client_ca = Deadline::latest(client_cas.map(|ca| ca.deadline));
-        let summary =
-            CertificateSummary { ensemble, lifetime, client_ca, names, is_from_key_store: false };
-        Ok(Self { key, trust: Trust::Cas(Box::new(trust)), summary })
+        let summary = CertificateSummary { ensemble, lifetime, client_ca, names, source: None };
+        Ok(Self { key, trust: Trust::Cas(Arc::new(trust)), summary })
     }
 }
 

@@ -17,7 +17,8 @@ pub struct TlsError {
 }
 
 impl TlsError {
-    pub(super) fn new(field: &'static str, message: impl fmt::Display) -> Self {
+    #[doc(hidden)]
+    pub fn new(field: &'static str, message: impl fmt::Display) -> Self {
         Self { field, message: message.to_string() }
     }
 
@@ -42,19 +43,20 @@ impl std::error::Error for TlsError {}
 /// The reason why a certificate is refused, where rustls has no error for it.
 struct RefusalReason(String);
 
-pub(super) fn refuse_certificate(reason: String) -> Error {
+/// The error for a certificate, with the reason and the remedy that [`describe_refusal`] shows.
+pub fn refuse_certificate(reason: String) -> Error {
     CertificateError::Other(OtherError(Arc::new(RefusalReason(reason)))).into()
 }
 
 /// Refuses a certificate that only lacks the host of a server. This error has an alert of its own,
 /// by which a new server knows that it must wait for the lines of the others.
-pub(super) fn refuse_unlisted(names: String) -> Error {
+pub fn refuse_unlisted(names: String) -> Error {
     let expected = ServerName::try_from(ANY_SERVER).expect("the constant is a valid name");
     CertificateError::NotValidForNameContext { expected, presented: vec![names] }.into()
 }
 
 /// True if the other node has answered with the alert of [`refuse_unlisted`].
-pub(crate) fn is_refused_as_unlisted(error: &io::Error) -> bool {
+pub fn is_refused_as_unlisted(error: &io::Error) -> bool {
     let alert = Error::AlertReceived(AlertDescription::BadCertificate);
     TlsFailure::of(error) == Some(&TlsFailure::Protocol(alert))
 }
@@ -90,7 +92,7 @@ impl fmt::Debug for RefusalReason {
 impl std::error::Error for RefusalReason {}
 
 /// The cause of a failed handshake, and its remedy.
-pub(super) fn describe_refusal(error: &Error) -> String {
+pub fn describe_refusal(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(CertificateError::Other(other))
             if other.0.is::<RefusalReason>() =>
@@ -102,7 +104,7 @@ pub(super) fn describe_refusal(error: &Error) -> String {
 }
 
 /// Like [`describe_refusal`], for a listener that also allows TLS 1.2.
-pub(crate) fn describe_refusal_with_tls12(error: &Error) -> String {
+pub fn describe_refusal_with_tls12(error: &Error) -> String {
     match error {
         Error::PeerIncompatible(reason) => format!(
             "it offers neither TLS 1.3, nor TLS 1.2 with ECDHE and AES-GCM or ChaCha20 for the key \

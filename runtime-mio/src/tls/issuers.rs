@@ -14,9 +14,9 @@ use zabkeeper_client::parts::tls::{CertificateInfo, Roots, check_chain_length, p
 const MAX_CA_NAME_BYTES: usize = 16 << 10;
 
 #[derive(Clone, Debug)]
-pub(super) struct TrustedCa {
-    pub(super) anchor: TrustAnchor<'static>,
-    pub(super) deadline: Deadline,
+pub struct TrustedCa {
+    pub anchor: TrustAnchor<'static>,
+    pub deadline: Deadline,
 }
 
 impl TrustedCa {
@@ -27,7 +27,7 @@ impl TrustedCa {
 }
 
 #[derive(Debug)]
-pub(super) struct Issuers {
+pub struct Issuers {
     /// The setting that lists the CAs.
     field: &'static str,
     cas: Vec<TrustedCa>,
@@ -36,10 +36,7 @@ pub(super) struct Issuers {
 
 impl Issuers {
     /// `None` if there is no CA.
-    pub(super) fn new(
-        field: &'static str,
-        cas: impl IntoIterator<Item = TrustedCa>,
-    ) -> Option<Self> {
+    pub fn new(field: &'static str, cas: impl IntoIterator<Item = TrustedCa>) -> Option<Self> {
         let cas: Vec<_> = cas.into_iter().collect();
         let roots: RootCertStore = cas.iter().map(|ca| ca.anchor.clone()).collect();
         let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
@@ -52,11 +49,7 @@ impl Issuers {
     }
 
     /// Checks signatures, the dates in the chain, and the usage `clientAuth`, which nodes also need.
-    pub(super) fn verify_chain(
-        &self,
-        chain: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<(), Error> {
+    pub fn verify_chain(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), Error> {
         let (holder, intermediates) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
         check_chain_length(intermediates)?;
         self.verifier.verify_client_cert(holder, intermediates, now).map(drop)
@@ -64,11 +57,7 @@ impl Issuers {
 
     /// Completes [`Self::verify_chain`]. Without this, the holder of an expired CA could still
     /// issue certificates to itself.
-    pub(super) fn check_ca_dates(
-        &self,
-        chain: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<(), Error> {
+    pub fn check_ca_dates(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), Error> {
         let valid = self.cas.iter().filter(|ca| ca.deadline.is_valid(now.as_secs()));
         if valid.clone().count() == self.cas.len()
             || Self::new(self.field, valid.cloned())
@@ -83,13 +72,13 @@ impl Issuers {
     }
 
     /// True if a CA has expired or become valid between the two times.
-    pub(super) fn have_valid_cas_changed(&self, before: UnixTime, now: UnixTime) -> bool {
+    pub fn have_valid_cas_changed(&self, before: UnixTime, now: UnixTime) -> bool {
         let [before, now] = [before, now].map(|time| time.as_secs());
         self.cas.iter().any(|ca| ca.deadline.is_valid(before) != ca.deadline.is_valid(now))
     }
 
     /// The deadline of the CAs that accept a chain. A renewed CA can be listed twice.
-    pub(super) fn deadline_for(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Deadline {
+    pub fn deadline_for(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Deadline {
         let accepting = self.cas.iter().filter(|ca| {
             let alone = Self::new(self.field, [(*ca).clone()]);
             alone.is_some_and(|alone| alone.verify_chain(chain, now).is_ok())
@@ -98,7 +87,7 @@ impl Issuers {
     }
 
     /// Considers only what is needed of a chain. While a CA is being replaced, it contains more.
-    pub(super) fn chain_deadline(&self, chain: &[CertificateDer<'_>]) -> Deadline {
+    pub fn chain_deadline(&self, chain: &[CertificateDer<'_>]) -> Deadline {
         let now = UnixTime::now();
         let mut prefixes = (1..chain.len()).filter_map(|len| chain.get(..len));
         let chain = prefixes.find(|prefix| self.verify_chain(prefix, now).is_ok()).unwrap_or(chain);
@@ -113,7 +102,7 @@ impl Issuers {
 
 /// The names for a certificate request, by which Java and browsers choose among their keys. There
 /// are none if they are too long, and clients then offer any certificate.
-pub(super) fn ca_names<'a>(subjects: impl Iterator<Item = &'a [u8]>) -> Vec<DistinguishedName> {
+pub fn ca_names<'a>(subjects: impl Iterator<Item = &'a [u8]>) -> Vec<DistinguishedName> {
     let subjects: BTreeSet<_> = subjects.collect();
     if subjects.iter().map(|subject| subject.len()).sum::<usize>() > MAX_CA_NAME_BYTES {
         return Vec::new();

@@ -16,17 +16,16 @@ pub(crate) struct Expiry {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Deadline {
+pub struct Deadline {
     valid_from: u64,
-    pub(super) expires_at: u64,
+    pub expires_at: u64,
     announced_at: u64,
 }
 
 impl Deadline {
-    pub(super) const NEVER: Self =
-        Self { valid_from: 0, expires_at: u64::MAX, announced_at: u64::MAX };
+    pub const NEVER: Self = Self { valid_from: 0, expires_at: u64::MAX, announced_at: u64::MAX };
 
-    pub(super) fn of(info: &CertificateInfo) -> Self {
+    pub fn of(info: &CertificateInfo) -> Self {
         let [start, end] = [info.not_before, info.not_after].map(|it| it.try_into().unwrap_or(0));
         Self::between(start, end)
     }
@@ -37,7 +36,7 @@ impl Deadline {
     }
 
     /// The period in which both are valid.
-    pub(super) fn earliest(self, other: Self) -> Self {
+    pub fn earliest(self, other: Self) -> Self {
         Self {
             valid_from: self.valid_from.max(other.valid_from),
             expires_at: self.expires_at.min(other.expires_at),
@@ -46,7 +45,7 @@ impl Deadline {
     }
 
     /// The period from the first start to the last expiry.
-    pub(super) fn latest(deadlines: impl Iterator<Item = Self>) -> Self {
+    pub fn latest(deadlines: impl Iterator<Item = Self>) -> Self {
         let combine = |a: Self, b: Self| Self {
             valid_from: a.valid_from.min(b.valid_from),
             ..if a.expires_at > b.expires_at { a } else { b }
@@ -54,12 +53,12 @@ impl Deadline {
         deadlines.reduce(combine).unwrap_or(Self::NEVER)
     }
 
-    pub(super) const fn is_valid(&self, now: u64) -> bool {
+    pub const fn is_valid(&self, now: u64) -> bool {
         self.valid_from <= now && now <= self.expires_at
     }
 
     /// Such as "expires in 3 days". `None` while nobody needs to act.
-    pub(super) fn describe_problem(&self, now: u64) -> Option<String> {
+    pub fn describe_problem(&self, now: u64) -> Option<String> {
         if now < self.valid_from {
             return Some("is not valid yet".to_owned());
         }
@@ -67,7 +66,7 @@ impl Deadline {
     }
 
     /// A reload must not replace a valid certificate with one that is not. `subject` names it.
-    pub(super) fn check_replaces(
+    pub fn check_replaces(
         &self,
         current: &Self,
         field: &'static str,
@@ -85,10 +84,10 @@ impl Deadline {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Lifetime {
+pub struct Lifetime {
     /// Includes the intermediate CAs.
-    pub(super) certificate: Deadline,
-    pub(super) ca: Deadline,
+    pub certificate: Deadline,
+    pub ca: Deadline,
 }
 
 impl Lifetime {
@@ -111,7 +110,7 @@ impl Lifetime {
 }
 
 /// Changes at most once a day, since a warning is logged again whenever its text changes.
-pub(super) fn describe_remaining(expires_at: u64, now: u64) -> String {
+pub fn describe_remaining(expires_at: u64, now: u64) -> String {
     match expires_at.checked_sub(now).map(|seconds| seconds / SECONDS_PER_DAY) {
         None => "has expired".to_owned(),
         Some(0) => "expires within a day".to_owned(),

@@ -12,20 +12,21 @@ use std::sync::{Arc, LazyLock};
 use zabkeeper_client::parts::tls::provider;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Listener {
+#[doc(hidden)]
+pub enum Listener {
     Messages,
     Requests,
     Admin,
-    ZooKeeper(ClientAuth),
+    Frontend(ClientAuth),
 }
 
 impl Listener {
     /// Java and proxies such as nginx often offer only TLS 1.2. Our own programs never do.
     const fn allows_tls12(self) -> bool {
-        matches!(self, Self::Admin | Self::ZooKeeper(_))
+        matches!(self, Self::Admin | Self::Frontend(_))
     }
 
-    /// Commands and HTTP clients connect often. Nodes and ZooKeeper's clients stay connected.
+    /// Commands and HTTP clients connect often. Nodes and a frontend's clients stay connected.
     const fn resumes_sessions(self) -> bool {
         matches!(self, Self::Requests | Self::Admin)
     }
@@ -34,12 +35,13 @@ impl Listener {
         match self {
             Self::Messages => ClientAuth::Need,
             Self::Requests | Self::Admin => ClientAuth::Want,
-            Self::ZooKeeper(client_auth) => client_auth,
+            Self::Frontend(client_auth) => client_auth,
         }
     }
 
     /// Each configuration has new keys for session tickets, so that tickets do not outlive their CA.
-    pub(super) fn accept_config(
+    #[doc(hidden)]
+    pub fn accept_config(
         self,
         key: &Arc<CertifiedKey>,
         trust: impl TrustPolicy,
@@ -85,7 +87,8 @@ pub enum ClientAuth {
 }
 
 impl ClientAuth {
-    pub(crate) const ALL: [Self; 3] = [Self::Need, Self::Want, Self::None];
+    #[doc(hidden)]
+    pub const ALL: [Self; 3] = [Self::Need, Self::Want, Self::None];
 
     /// The name in the configuration file.
     pub const fn as_str(self) -> &'static str {

@@ -5,7 +5,7 @@ use zabkeeper_client::parts::tls::node_name;
 use zabkeeper_tree::api::{AccessName, VerifiedIdentity};
 
 /// All names that Zabkeeper defines end with it.
-pub(super) const RESERVED_SUFFIX: &str = ".zabkeeper.internal";
+pub const RESERVED_SUFFIX: &str = ".zabkeeper.internal";
 /// Maximum number of names that a log line quotes.
 const MAX_QUOTED_NAMES: usize = 4;
 
@@ -135,7 +135,7 @@ pub(super) fn normalize(names: &[String]) -> Vec<String> {
     names
 }
 
-pub(super) fn quote(names: &[String]) -> String {
+pub fn quote(names: &[String]) -> String {
     let quoted: Vec<String> =
         names.iter().take(MAX_QUOTED_NAMES).map(|name| format!("{name:.253}")).collect();
     let rest = if names.len() > MAX_QUOTED_NAMES { ", ..." } else { "" };

@@ -1,11 +1,10 @@
 //! The current certificate and mode of a node, which all its threads share.
 
-use super::credentials::{CertificateSummary, Credentials};
+use super::credentials::{CertificateSummary, Credentials, PemIdentity};
 use super::error::TlsError;
 use super::lifetime::Expiry;
 use super::server_hosts::{HostSource, ServerHosts};
-use super::settings::ZOOKEEPER_PORT_CONFLICT;
-use super::trust::unix_time;
+use super::trust::{CaTrust, unix_time};
 use crate::reload::ReloadFailures;
 use mio::Waker;
 use rustls::client::verify_server_name;
@@ -15,6 +14,7 @@ use rustls::{ClientConfig, ServerConfig};
 use std::fmt;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 use zabkeeper_client::parts::Connector;
 use zabkeeper_client::parts::tls::DialConfig;
 use zabkeeper_proto::TlsMode;
@@ -46,11 +46,12 @@ struct LockedState {
 /// The event loop of a node.
 struct Subscriber {
     waker: Weak<Waker>,
-    has_plain_zookeeper_port: bool,
+    /// If the node has a port without TLS, the error for the mode `require`.
+    plain_text_conflict: Option<&'static str>,
 }
 
 /// The connector for a node's own requests: plain text if it has no TLS.
-pub(crate) fn node_connector(tls: Option<&NodeTls>) -> Connector {
+pub fn node_connector(tls: Option<&NodeTls>) -> Connector {
     tls.map(NodeTls::connector).unwrap_or_default()
 }
 
@@ -83,7 +84,7 @@ impl NodeTls {
     pub fn set_mode(&self, mode: TlsMode) -> Result<(), TlsError> {
         let mut locked = self.lock();
         locked.subscribers.retain(|subscriber| subscriber.waker.strong_count() > 0);
-        check_mode(mode, locked.subscribers.iter().any(|it| it.has_plain_zookeeper_port))?;
+        check_mode(mode, locked.subscribers.iter().find_map(|it| it.plain_text_conflict))?;
         if self.0.mode.swap(mode as u8, Ordering::AcqRel) != mode as u8 {
             log::info!("the TLS mode is now {mode}");
         }
@@ -101,18 +102,36 @@ impl NodeTls {
     pub(crate) fn subscribe(
         &self,
         waker: &Arc<Waker>,
-        has_plain_zookeeper_port: bool,
+        plain_text_conflict: Option<&'static str>,
     ) -> Result<(), TlsError> {
         let mut locked = self.lock();
-        self.check_zookeeper_port(has_plain_zookeeper_port)?;
-        locked
-            .subscribers
-            .push(Subscriber { waker: Arc::downgrade(waker), has_plain_zookeeper_port });
+        self.check_mode(plain_text_conflict)?;
+        locked.subscribers.push(Subscriber { waker: Arc::downgrade(waker), plain_text_conflict });
         Ok(())
     }
 
-    pub(crate) fn check_zookeeper_port(&self, has_port: bool) -> Result<(), TlsError> {
-        check_mode(self.mode(), has_port)
+    /// Fails with `plain_text_conflict` if the mode forbids a port without TLS.
+    #[doc(hidden)]
+    pub fn check_mode(&self, plain_text_conflict: Option<&str>) -> Result<(), TlsError> {
+        check_mode(self.mode(), plain_text_conflict)
+    }
+
+    /// The files that the node has verified and uses now. `None` if it has another source, whose key
+    /// is only for nodes.
+    #[doc(hidden)]
+    pub fn pem_identity(&self) -> Option<PemIdentity> {
+        self.credentials().files.pem_identity()
+    }
+
+    /// The current trust. `None` if it comes from another source, and says nothing about clients.
+    #[doc(hidden)]
+    pub fn ca_trust(&self) -> Option<Arc<CaTrust>> {
+        self.credentials().trust.as_cas().cloned()
+    }
+
+    #[doc(hidden)]
+    pub fn reload_interval(&self) -> Duration {
+        self.credentials().reload_interval
     }
 
     /// Changes whenever open connections must be checked again: with the mode, and after each
@@ -130,7 +149,8 @@ impl NodeTls {
     }
 
     /// Changes with the certificates and names, and when a CA expires, but not with the mode.
-    pub(crate) fn generation(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn generation(&self) -> u64 {
         self.0.generation.load(Ordering::Acquire)
     }
 
@@ -148,7 +168,8 @@ impl NodeTls {
         Arc::clone(&self.credentials().accept_clients)
     }
 
-    pub(crate) fn accept_https_config(&self) -> Arc<ServerConfig> {
+    #[doc(hidden)]
+    pub fn accept_https_config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.credentials().accept_https)
     }
 
@@ -179,7 +200,8 @@ impl NodeTls {
     /// Replaces the hosts that count as servers because of `source`, and has the open connections
     /// and keys checked again. A host is a name or an IP address, without a port. This does nothing
     /// unless the node uses `ssl.quorum.*`.
-    pub(crate) fn set_server_hosts(
+    #[doc(hidden)]
+    pub fn set_server_hosts(
         &self,
         source: HostSource,
         hosts: impl IntoIterator<Item = impl AsRef<str>>,
@@ -192,7 +214,8 @@ impl NodeTls {
     }
 
     /// True if the node's certificate is valid for a host name.
-    pub(crate) fn has_host_name(&self, host: &str) -> bool {
+    #[doc(hidden)]
+    pub fn has_host_name(&self, host: &str) -> bool {
         let credentials = self.credentials();
         let certificate = ParsedCertificate::try_from(&credentials.certificate).ok();
         let pair = certificate.zip(ServerName::try_from(host).ok());
@@ -204,13 +227,15 @@ impl NodeTls {
     }
 
     /// The Unix time at which the node's own CA expires, or the last CA of its clients.
-    pub(crate) fn ca_expires_at(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn ca_expires_at(&self) -> u64 {
         let summary = &self.credentials().summary;
         summary.lifetime.ca.earliest(summary.client_ca).expires_at
     }
 
     /// Connects to other nodes with this node's certificate.
-    pub(crate) fn connector(&self) -> Connector {
+    #[doc(hidden)]
+    pub fn connector(&self) -> Connector {
         let tls = self.clone();
         Connector::from_fn(move |_| {
             let (config, name) = tls.dial_config();
@@ -231,11 +256,11 @@ impl NodeTls {
 
     /// `None` unless the hosts in certificates decide who is a node.
     pub(super) fn server_hosts(&self) -> Option<Arc<ServerHosts>> {
-        self.credentials().trust.as_quorum()?.server_hosts.clone()
+        self.credentials().trust.as_nodes_only()?.server_hosts().cloned()
     }
 
-    #[cfg(test)]
-    pub(crate) fn trusted_hosts(&self) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn trusted_hosts(&self) -> Vec<String> {
         self.server_hosts().iter().flat_map(|hosts| hosts.all()).collect()
     }
 
@@ -276,9 +301,7 @@ impl fmt::Debug for NodeTls {
     }
 }
 
-fn check_mode(mode: TlsMode, has_plain_zookeeper_port: bool) -> Result<(), TlsError> {
-    if mode.requires_client_tls() && has_plain_zookeeper_port {
-        return Err(TlsError::new("Tls.Mode", ZOOKEEPER_PORT_CONFLICT));
-    }
-    Ok(())
+fn check_mode(mode: TlsMode, plain_text_conflict: Option<&str>) -> Result<(), TlsError> {
+    let conflict = plain_text_conflict.filter(|_| mode.requires_client_tls());
+    conflict.map_or(Ok(()), |message| Err(TlsError::new("Tls.Mode", message)))
 }

@@ -3,7 +3,6 @@
 use super::credentials::{Credentials, NodeFiles};
 use super::error::TlsError;
 use super::node::NodeTls;
-use super::quorum_settings::TRUST_STORE;
 use super::settings::TlsSettings;
 use super::trust::unix_time;
 use crate::reload::{Reminder, spawn_reloader};
@@ -143,7 +142,7 @@ fn check_files(
     let credentials = Credentials::new(files, settings, Some(current))?;
     credentials.summary.lifetime.ca.check_replaces(
         &current.summary.lifetime.ca,
-        if settings.quorum.is_some() { TRUST_STORE.location } else { "Tls.Ca" },
+        credentials.summary.ca_setting(),
         "the CA of the node's certificate",
         unix_time(),
     )?;

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The reason why a host counts as that of a server.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum HostSource {
+pub enum HostSource {
     /// A line `server.N` of this node's `zoo.cfg` has it.
     Lines,
     /// A member of the ensemble has it.
@@ -16,10 +16,10 @@ pub(crate) enum HostSource {
 /// A host counts as long as any source lists it. All generations of a node's credentials share one
 /// value.
 #[derive(Debug, Default)]
-pub(super) struct ServerHosts(Mutex<BTreeMap<HostSource, BTreeSet<String>>>);
+pub struct ServerHosts(Mutex<BTreeMap<HostSource, BTreeSet<String>>>);
 
 impl ServerHosts {
-    pub(super) fn of_lines(hosts: &[String]) -> Self {
+    pub fn of_lines(hosts: &[String]) -> Self {
         let server_hosts = Self::default();
         server_hosts.replace(HostSource::Lines, hosts);
         server_hosts
@@ -43,7 +43,7 @@ impl ServerHosts {
     }
 
     /// The hosts of all sources, in the form of [`normalize_host`].
-    pub(super) fn all(&self) -> BTreeSet<String> {
+    pub fn all(&self) -> BTreeSet<String> {
         union_of(&self.lock())
     }
 
@@ -57,7 +57,7 @@ fn union_of(sources: &BTreeMap<HostSource, BTreeSet<String>>) -> BTreeSet<String
 }
 
 /// The form in which hosts are compared. `None` for `0.0.0.0` and `::`, which name no machine.
-pub(super) fn normalize_host(host: &str) -> Option<String> {
+pub fn normalize_host(host: &str) -> Option<String> {
     let unbracketed = host.strip_circumfix('[', ']');
     if let Ok(ip) = unbracketed.unwrap_or(host).parse::<IpAddr>() {
         let ip = ip.to_canonical();

@@ -1,18 +1,15 @@
 //! The values of the field `Tls` in a configuration file.
 
 use super::error::TlsError;
-use super::quorum_settings::QuorumSettings;
+use super::source::CredentialSource;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use zabkeeper_proto::TlsMode;
 use zabkeeper_tree::api::AccessName;
 
-pub(super) const DEFAULT_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
-pub(super) const MIN_RELOAD_INTERVAL: Duration = Duration::from_millis(10);
-
-pub(crate) const ZOOKEEPER_PORT_CONFLICT: &str = "ZooKeeperAddr has no TLS, so it cannot be open \
-    with the mode require; use require-internode, or remove ZooKeeperAddr, serve its clients with \
-    ZooKeeper.Tls, and restart the node";
+pub const DEFAULT_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+pub const MIN_RELOAD_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct TlsSettings {
@@ -27,7 +24,7 @@ pub(crate) struct TlsSettings {
     pub(crate) admins: Vec<String>,
     pub(crate) reload_interval: Duration,
     /// Takes the place of the files and names above.
-    pub(crate) quorum: Option<Box<QuorumSettings>>,
+    pub(crate) source: Option<Arc<dyn CredentialSource>>,
 }
 
 impl TlsSettings {
@@ -42,14 +39,14 @@ impl TlsSettings {
             node_names: Vec::new(),
             admins: Vec::new(),
             reload_interval: DEFAULT_RELOAD_INTERVAL,
-            quorum: None,
+            source: None,
         }
     }
 
-    pub(super) fn of_quorum(quorum: QuorumSettings) -> Self {
+    pub(super) fn of_source(source: Arc<dyn CredentialSource>) -> Self {
         Self {
             mode: TlsMode::RequireInternode,
-            quorum: Some(Box::new(quorum)),
+            source: Some(source),
             ..Self::new(PathBuf::new(), PathBuf::new(), PathBuf::new())
         }
     }

@@ -8,11 +8,11 @@ const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
 const TLS_MAJOR_VERSION: u8 = 3;
 
 /// The reason to log when a node with TLS reads a ClientHello as plain text.
-pub(crate) const LATE_CLIENT_HELLO: &str = "it was silent for too long before its TLS handshake, \
+pub const LATE_CLIENT_HELLO: &str = "it was silent for too long before its TLS handshake, \
     and must connect again";
 
 /// The reason to log when a node without TLS receives a ClientHello.
-pub(crate) const UNEXPECTED_CLIENT_HELLO: &str = "it starts a TLS handshake, but this node \
+pub const UNEXPECTED_CLIENT_HELLO: &str = "it starts a TLS handshake, but this node \
     expected plain text; add Tls to the node's configuration, or connect without --tls and \
     ZABKEEPER_TLS";
 

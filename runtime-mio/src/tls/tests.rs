@@ -4,16 +4,12 @@ use super::reload::{Reloader, SettingsSource};
 use super::{
     DialError, Handshakes, NodeTls, Outcome, PortTls, TlsConfig, TlsMode, TlsSettings, unix_time,
 };
-use crate::certs::{Authority, Credentials, Validity};
-use crate::config::{ServerOptions, ZooKeeperConfig};
 use crate::net::PortClass;
-use crate::server::{Server, Sockets, StartError};
 use mio::{Poll, Token, Waker};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, ClientConnection};
-use std::assert_matches;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -21,11 +17,10 @@ use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
-use zabkeeper_client::parts::Connector;
 use zabkeeper_client::parts::tls::provider;
-use zabkeeper_core::types::{ConnId, NodeId};
-use zabkeeper_core::zab::{Member, Membership};
-use zabkeeper_tree::api::{Op, Refusal, RequestResult, VerifiedIdentity};
+use zabkeeper_core::types::ConnId;
+use zabkeeper_server::certs::{Authority, Credentials, Validity};
+use zabkeeper_tree::api::VerifiedIdentity;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Keeps the reload thread out of tests that reload by themselves.
@@ -145,7 +140,7 @@ fn mode_follows_changes_of_the_file_but_not_into_a_conflict() {
     let (dir, config) = install(&node(&authority("main")));
     let tls = config.with_mode(TlsMode::Allow).open().unwrap();
     let waker = Arc::new(Waker::new(Poll::new().unwrap().registry(), Token(0)).unwrap());
-    tls.subscribe(&waker, true).unwrap();
+    tls.subscribe(&waker, Some("a port has no TLS")).unwrap();
     let settings = TlsSettings { mode: TlsMode::Allow, ..settings_for(&dir) };
     let file = Arc::new(Mutex::new(settings.clone()));
     let source = SettingsSource::new(settings.clone(), {
@@ -162,39 +157,7 @@ fn mode_follows_changes_of_the_file_but_not_into_a_conflict() {
     assert_eq!((tls.mode(), tls.failed_reloads()), (TlsMode::RequireInternode, 1));
     drop(waker);
     reloader.reload(&tls);
-    assert_eq!(tls.mode(), TlsMode::Require, "the node with the ZooKeeper port has ended");
-}
-
-#[test]
-fn embedded_node_changes_its_mode_and_keeps_the_zookeeper_port_out_of_require() {
-    let (dir, config) = install(&node(&authority("main")));
-    let start = |mode, has_zookeeper_port| {
-        let sockets = Sockets::loopback().unwrap();
-        let [election, message, request] =
-            [sockets.election_addr(), sockets.message_addr(), sockets.request_addr()]
-                .map(|addr| addr.unwrap().to_string());
-        let id = NodeId::new(1);
-        let members = Membership::initial([(id, Member::initial(election, message))].into());
-        let mut options =
-            ServerOptions::new(id, members.into(), request.clone(), dir.path().join(&request));
-        if has_zookeeper_port {
-            options = options.with_zookeeper(ZooKeeperConfig::new("127.0.0.1:0"));
-        }
-        let options = options.with_tls(config.clone().with_mode(mode));
-        Server::start_bound(options, sockets).map(|server| (server, request))
-    };
-    assert_matches!(start(TlsMode::Require, true), Err(StartError::Tls(_)));
-    let (server, _) = start(TlsMode::Allow, true).unwrap();
-    assert!(server.handle().tls().unwrap().set_mode(TlsMode::Require).is_err());
-    drop(server);
-
-    let (server, endpoint) = start(TlsMode::Allow, false).unwrap();
-    let status = |connector: Connector| connector.request_once(&endpoint, Op::Status, TIMEOUT);
-    assert_matches!(status(Connector::default()), Ok(RequestResult::Done { .. }));
-    let tls = server.handle().tls().unwrap().clone();
-    tls.set_mode(TlsMode::Require).unwrap();
-    assert_eq!(status(Connector::default()).unwrap(), RequestResult::Refused(Refusal::TlsRequired));
-    assert_matches!(status(tls.connector()), Ok(RequestResult::Done { .. }));
+    assert_eq!(tls.mode(), TlsMode::Require, "the node with that port has ended");
 }
 
 /// A handshake thread with a listener.

@@ -4,7 +4,7 @@ use super::error::{TlsError, refuse_certificate};
 use super::issuers::{Issuers, TrustedCa, ca_names};
 use super::lifetime::Deadline;
 use super::names::{AllowedIdentities, NamePolicy, normalize};
-use super::quorum_trust::QuorumTrust;
+use super::source::NodeTrust;
 use super::verifiers::{TrustPolicy, Verdict};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{AlertDescription, CertificateError, DistinguishedName, Error};
@@ -15,13 +15,14 @@ use zabkeeper_tree::api::VerifiedIdentity;
 
 #[derive(Debug)]
 pub(super) enum Trust {
-    Cas(Box<CaTrust>),
-    Quorum(Box<QuorumTrust>),
+    Cas(Arc<CaTrust>),
+    /// From a [`CredentialSource`](super::source::CredentialSource).
+    NodesOnly(Box<dyn NodeTrust>),
 }
 
 /// The trust of a node with the settings `Tls`.
 #[derive(Debug)]
-pub(super) struct CaTrust {
+pub struct CaTrust {
     pub(super) node_issuers: Issuers,
     /// The CAs that are only in `ClientCa`.
     client_only_issuers: Option<Issuers>,
@@ -31,7 +32,7 @@ pub(super) struct CaTrust {
     /// The deadline of the CA of this node's own certificate.
     pub(super) own_ca: Deadline,
     node_ca_names: Vec<DistinguishedName>,
-    pub(super) all_ca_names: Vec<DistinguishedName>,
+    all_ca_names: Vec<DistinguishedName>,
 }
 
 #[derive(Debug)]
@@ -52,7 +53,7 @@ impl TrustPolicy for NodesOnly {
     fn ca_names(&self) -> &[DistinguishedName] {
         match &*self.0 {
             Trust::Cas(cas) => &cas.node_ca_names,
-            Trust::Quorum(quorum) => &quorum.store.ca_names,
+            Trust::NodesOnly(trust) => trust.ca_names(),
         }
     }
 }
@@ -68,23 +69,23 @@ impl TrustPolicy for NodesAndClients {
     fn ca_names(&self) -> &[DistinguishedName] {
         match &*self.0 {
             Trust::Cas(cas) => &cas.all_ca_names,
-            Trust::Quorum(quorum) => &quorum.store.ca_names,
+            Trust::NodesOnly(trust) => trust.ca_names(),
         }
     }
 }
 
 impl Trust {
-    pub(super) fn as_cas(&self) -> Option<&CaTrust> {
+    pub(super) fn as_cas(&self) -> Option<&Arc<CaTrust>> {
         match self {
             Self::Cas(cas) => Some(cas),
-            Self::Quorum(_) => None,
+            Self::NodesOnly(_) => None,
         }
     }
 
-    pub(super) fn as_quorum(&self) -> Option<&QuorumTrust> {
+    pub(super) fn as_nodes_only(&self) -> Option<&dyn NodeTrust> {
         match self {
             Self::Cas(_) => None,
-            Self::Quorum(quorum) => Some(quorum),
+            Self::NodesOnly(trust) => Some(&**trust),
         }
     }
 
@@ -93,7 +94,7 @@ impl Trust {
         match self {
             Self::Cas(cas) => cas.identify(chain, now),
             // Any other identity would have full control while access is off.
-            Self::Quorum(_) => self.identify_node(chain, now),
+            Self::NodesOnly(_) => self.identify_node(chain, now),
         }
     }
 
@@ -101,7 +102,9 @@ impl Trust {
     pub(super) fn identify_node(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verdict {
         match self {
             Self::Cas(cas) => cas.identify_node(chain, now),
-            Self::Quorum(quorum) => quorum.verify_node(chain, now).map(|()| VerifiedIdentity::Node),
+            Self::NodesOnly(trust) => {
+                trust.verify_node(chain, now).map(|()| VerifiedIdentity::Node)
+            }
         }
     }
 
@@ -119,7 +122,7 @@ impl Trust {
                     let verdict = cas.identify_ignoring_ca_dates(chain, time);
                     verdict.is_ok_and(|(identity, _)| identity == VerifiedIdentity::Node)
                 }
-                Self::Quorum(quorum) => quorum.verify_node_ignoring_ca_dates(chain, time).is_ok(),
+                Self::NodesOnly(trust) => trust.verify_node_ignoring_ca_dates(chain, time).is_ok(),
             }
         })
     }
@@ -128,7 +131,7 @@ impl Trust {
     pub(super) fn have_valid_cas_changed(&self, before: UnixTime, now: UnixTime) -> bool {
         match self {
             Self::Cas(cas) => cas.have_valid_cas_changed(before, now),
-            Self::Quorum(quorum) => quorum.store.have_valid_cas_changed(before, now),
+            Self::NodesOnly(trust) => trust.have_valid_cas_changed(before, now),
         }
     }
 }
@@ -165,7 +168,7 @@ impl CaTrust {
     }
 
     /// Never returns [`VerifiedIdentity::Anonymous`].
-    pub(super) fn identify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verdict {
+    pub fn identify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verdict {
         let (identity, issuers) = self.identify_ignoring_ca_dates(chain, now)?;
         // The end of the nodes' own CA must not break up the ensemble, or keep it from starting.
         if identity != VerifiedIdentity::Node || self.own_ca.is_valid(now.as_secs()) {
@@ -197,8 +200,13 @@ impl CaTrust {
         all.any(|issuers| issuers.have_valid_cas_changed(before, now))
     }
 
+    /// The CAs of both nodes and clients, for a certificate request.
+    pub fn all_ca_names(&self) -> &[DistinguishedName] {
+        &self.all_ca_names
+    }
+
     /// True if the holder claims to be a user or a node of this ensemble. It verifies nothing.
-    pub(super) fn names_user_or_node(&self, chain: &[CertificateDer<'_>]) -> bool {
+    pub fn names_user_or_node(&self, chain: &[CertificateDer<'_>]) -> bool {
         let names = parse_holder(chain).map(|holder| normalize(&holder.names));
         names.is_ok_and(|names| names.iter().any(|name| self.names.is_user_or_node(name)))
     }
@@ -278,6 +286,6 @@ pub(super) fn chain_expires_at(chain: &[CertificateDer<'_>]) -> Option<u64> {
     Some(intermediates.iter().map(end_of).filter(|end| *end >= now).fold(end_of(holder), u64::min))
 }
 
-pub(crate) fn unix_time() -> u64 {
+pub fn unix_time() -> u64 {
     UnixTime::now().as_secs()
 }

@@ -16,12 +16,12 @@ use x509_parser::public_key::PublicKey;
 use zabkeeper_client::parts::tls::provider;
 use zabkeeper_tree::api::VerifiedIdentity;
 
-pub(super) const MIN_RSA_KEY_BITS: usize = 2048;
+pub const MIN_RSA_KEY_BITS: usize = 2048;
 
-pub(super) type Verdict = Result<VerifiedIdentity, Error>;
+pub type Verdict = Result<VerifiedIdentity, Error>;
 
 /// The certificates that a port accepts.
-pub(super) trait TrustPolicy: fmt::Debug + Send + Sync + 'static {
+pub trait TrustPolicy: fmt::Debug + Send + Sync + 'static {
     /// Never returns [`VerifiedIdentity::Anonymous`].
     fn identify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verdict;
 
@@ -55,7 +55,7 @@ impl Verifier {
 }
 
 /// Refuses certificates that Java and OpenSSL accept, and for which the errors of rustls name no remedy.
-pub(super) fn check_supported(holder: &CertificateDer<'_>) -> Result<(), Error> {
+pub fn check_supported(holder: &CertificateDer<'_>) -> Result<(), Error> {
     let (_, parsed) = parse_x509_certificate(holder).map_err(|_| CertificateError::BadEncoding)?;
     let reason = match parsed.public_key().parsed() {
         _ if parsed.version() != X509Version::V3 => {
@@ -71,7 +71,7 @@ pub(super) fn check_supported(holder: &CertificateDer<'_>) -> Result<(), Error> 
     Err(refuse_certificate(reason.to_owned()))
 }
 
-pub(super) fn significant_bits(integer: &[u8]) -> usize {
+pub fn significant_bits(integer: &[u8]) -> usize {
     8 * integer.iter().skip_while(|byte| **byte == 0).count()
 }
 

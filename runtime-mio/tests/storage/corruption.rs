@@ -6,8 +6,8 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use zabkeeper_core::zab::{Checkpoint, Position};
+use zabkeeper_runtime_mio::embedded::ExitReason;
 use zabkeeper_runtime_mio::exit_code;
-use zabkeeper_runtime_mio::server::ExitReason;
 use zabkeeper_runtime_mio::storage::{
     DiskStorage, Options, StorageCommand, StorageCompletion, StorageThread, open,
 };

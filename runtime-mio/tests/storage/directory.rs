@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 use zabkeeper_core::types::{ConnId, Digest, Epoch, NodeId, Revision, Txid, WriteId};
 use zabkeeper_core::zab::{EpochPromise, LogBase, Position, Record};
-use zabkeeper_runtime_mio::server::ExitReason;
+use zabkeeper_runtime_mio::embedded::ExitReason;
 use zabkeeper_runtime_mio::storage::{
     JournalOptions, OpenError, Options, StorageCommand, StorageCompletion, StorageFailure,
     StorageThread, open,

@@ -7,7 +7,6 @@ use super::node::NodeState;
 use super::response::HttpError;
 use super::state::AdminPortState;
 use crate::cluster_status::{self, ClusterStatus};
-use crate::server::LogLine;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -18,6 +17,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use zabkeeper_core::types::NodeId;
+use zabkeeper_runtime_mio::parts::LogLine;
 
 /// Maximum time in seconds for which a request may wait for a change.
 const MAX_LONG_POLL_SECS: u64 = 30;

@@ -4,7 +4,6 @@ use super::access::{Operation, Permit};
 use super::api::{QueryParams, long_poll, parse_node_id, run_blocking};
 use super::response::HttpError;
 use super::state::AdminPortState;
-use crate::admin_client::{AdminClient, AdminError, ChangeIntent};
 use crate::cluster_status;
 use hyper::StatusCode;
 use serde::Deserialize;
@@ -18,6 +17,7 @@ use zabkeeper_core::zab::{
     AdminRequest, ChangeError, ChangeOutcome, ChangeRequest, ChangeStage, MemberKind, Membership,
     TargetRole,
 };
+use zabkeeper_runtime_mio::admin_client::{AdminClient, AdminError, ChangeIntent};
 
 /// Time limit for an answer from the leader or from a new node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,9 +61,7 @@ impl From<AdminError> for HttpError {
             AdminError::NoLeader(_) | AdminError::Unreachable(_) | AdminError::Unknown(_) => {
                 Self::new(StatusCode::SERVICE_UNAVAILABLE, error)
             }
-            AdminError::Refused(_)
-            | AdminError::PermissionDenied(_)
-            | AdminError::Unauthenticated(_) => Self::new(StatusCode::CONFLICT, error),
+            _ => Self::new(StatusCode::CONFLICT, error),
         }
     }
 }

@@ -6,7 +6,7 @@ use super::health::{check_readiness, require_status};
 use super::response::{self, HttpError, HttpResponse};
 use super::state::AdminPortState;
 use crate::backup::{BackupHeader, BackupWriter};
-use crate::server::{CopyError, StateCopy};
+use crate::state_copy::{CopyError, StateCopy};
 use http_body_util::channel::{Channel, Sender};
 use hyper::StatusCode;
 use hyper::body::Bytes;

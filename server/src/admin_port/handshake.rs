@@ -6,7 +6,6 @@
 
 use super::client_timer::wait_for_client;
 use super::socket::HttpSocket;
-use crate::tls::NodeTls;
 use std::io;
 use std::thread;
 use std::time::Duration;
@@ -16,6 +15,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+use zabkeeper_runtime_mio::tls::NodeTls;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 

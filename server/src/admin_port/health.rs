@@ -85,7 +85,7 @@ pub(super) fn require_status(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::ExitReason;
+    use zabkeeper_runtime_mio::embedded::ExitReason;
 
     #[test]
     fn liveness_passes_when_busy_and_fails_when_stuck_or_stopped() {

@@ -1,12 +1,12 @@
 //! The rates and latencies of requests in the last ten minutes, for the console.
 
 use super::node::NodeMonitor;
-use crate::metrics::{DurationHistogram, Metrics, Timer};
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{MissedTickBehavior, interval};
+use zabkeeper_runtime_mio::metrics::{DurationHistogram, Metrics, Timer};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of samples that are kept. They cover ten minutes.

@@ -43,13 +43,14 @@ mod top;
 mod undelete;
 mod zookeeper;
 
-pub use crate::server::undelete_token::{
+pub use crate::undelete_token::{
     CHALLENGE_HEADER, UNDELETE_TOKEN_FILE, is_token_proof, read_undelete_token,
 };
 pub use zookeeper::ZooKeeperHttp;
 
-use crate::config::{AdminConfig, TlsConfig};
-use crate::server::{Handle, max_key_connections};
+use crate::handle::Handle;
+use crate::resources::max_key_connections;
+use crate::settings::AdminConfig;
 use access::AccessControl;
 use api::MAX_WAITING_REQUESTS;
 use budget::KeyBudget;
@@ -65,6 +66,7 @@ use std::sync::{Arc, OnceLock};
 use streams::StreamLimits;
 use tokio::runtime;
 use tokio::sync::Semaphore;
+use zabkeeper_runtime_mio::tls::TlsConfig;
 
 /// Health checks must never wait for a thread. So there is one for each waiting request, for the
 /// observation of the node, for each [`SharedLookup`], for the [`KeyBudget`], and for the clients

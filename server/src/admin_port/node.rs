@@ -1,14 +1,16 @@
 //! The state of the node that the admin port reports on, as last observed.
 
-use crate::admin_client::AdminClient;
-use crate::metrics::Timer;
-use crate::server::{ExitReason, Handle, Observation};
-use crate::tls::NodeTls;
+use crate::handle::Handle;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use zabkeeper_client::parts::Connector;
+use zabkeeper_runtime_mio::admin_client::AdminClient;
+use zabkeeper_runtime_mio::embedded::ExitReason;
+use zabkeeper_runtime_mio::metrics::Timer;
+use zabkeeper_runtime_mio::parts::Observation;
+use zabkeeper_runtime_mio::tls::NodeTls;
 
 /// Time for which an observation is reused, so that frequent requests do not burden the node.
 const OBSERVATION_CACHE_TTL: Duration = Duration::from_millis(250);

@@ -8,7 +8,6 @@ use super::response::{self, HttpError, HttpResponse};
 use super::state::AdminPortState;
 use super::undelete::{UNDELETE_PATH, post_undelete};
 use super::{changes, console, download, health, keys, safe_to_stop, top};
-use crate::engine::monitoring::prometheus;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
 use hyper::http::request::Parts;
@@ -16,6 +15,7 @@ use hyper::{Method, StatusCode};
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
+use zabkeeper_runtime_mio::parts::{render_metrics, render_starting};
 
 const MAX_BODY_BYTES: usize = 64 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -115,9 +115,9 @@ pub(super) async fn route_request(
                     _ => None,
                 };
                 let metrics = running.handle.metrics();
-                response::metrics(prometheus::render_metrics(observation, &metrics))
+                response::metrics(render_metrics(observation, &metrics))
             }
-            None => response::metrics(prometheus::render_starting()),
+            None => response::metrics(render_starting()),
         },
         "/livez" => health_response(&health::check_liveness(&node.current_state().await), permit),
         "/readyz" => health_response(&health::check_readiness(&node.current_state().await), permit),

@@ -4,13 +4,13 @@
 use super::api::{QueryParams, parse_node_id, query_cluster_status, run_blocking};
 use super::response::HttpError;
 use super::state::AdminPortState;
-use crate::admin_client::connectivity::{ClusterView, for_each_node, probe};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{HealthIssue, Status};
+use zabkeeper_runtime_mio::admin_client::{ClusterView, for_each_node, probe};
 use zabkeeper_tree::api::DiagnosticTarget;
 
 /// Maximum lag, in log entries, at which a follower still counts as up to date.

@@ -5,7 +5,7 @@ use super::api::run_blocking;
 use super::keys::{BodyLimit, read_body, refusal, unknown_outcome};
 use super::response::HttpError;
 use super::state::AdminPortState;
-use crate::server::Handle;
+use crate::handle::Handle;
 use hyper::StatusCode;
 use hyper::body::Incoming;
 use serde_json::{Value, json};

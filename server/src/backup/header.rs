@@ -1,12 +1,12 @@
 //! The header of a backup.
 
-use crate::recovery::StoppedNode;
-use crate::server::state_copy::StateCopy;
+use crate::state_copy::StateCopy;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::{ClusterId, Digest, NodeId, Version};
 use zabkeeper_core::zab::{Membership, Position};
+use zabkeeper_runtime_mio::recovery::StoppedNode;
 use zabkeeper_tree::store::ImportedTree;
 
 /// The first block of a backup, which describes the saved state.

@@ -25,6 +25,7 @@ pub struct StoredKeys {
 }
 
 impl StoredKeys {
+    /// Collects the keys of a tree.
     pub fn of(tree: &Store) -> Self {
         let keys = list_all_keys(tree);
         let mut acls = BTreeMap::new();

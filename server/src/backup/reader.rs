@@ -5,12 +5,12 @@ use super::format::{
     TRAILER_BLOCK, block_checksum,
 };
 use super::header::BackupHeader;
-use crate::recovery::BackupError;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::FileExt;
 use zabkeeper_core::types::Payload;
 use zabkeeper_core::zab::SnapshotItem;
+use zabkeeper_runtime_mio::recovery::BackupError;
 
 /// The magic numbers of compressed files, and the programs that decompress them.
 const COMPRESSION_FORMATS: [(&[u8], &str); 4] = [

@@ -3,14 +3,16 @@
 use super::header::BackupHeader;
 use super::keys::StoredKeys;
 use super::reader::BackupReader;
-use crate::config::ServerConfig;
-use crate::recovery::{
-    BackupError, EnsembleRecovery, InitialState, RecoveryError, RestoreFailure, check_dir_unused,
-    create_data_dir, snapshot_parts, write_unfinished_dir,
-};
 use std::io::Read;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::{ClusterId, Digest, Epoch, Revision, WallTime};
+use zabkeeper_runtime_mio::config::ServerConfig;
+use zabkeeper_runtime_mio::recovery::parts::{
+    InitialState, check_dir_unused, create_data_dir, snapshot_parts, write_unfinished_dir,
+};
+use zabkeeper_runtime_mio::recovery::{
+    BackupError, EnsembleRecovery, RecoveryError, RestoreFailure,
+};
 use zabkeeper_tree::store::{ImportedTree, Store};
 
 /// Reads a whole backup into memory, and verifies it.

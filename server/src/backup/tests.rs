@@ -1,15 +1,17 @@
 //! Tests of restores that are interrupted, or whose backup file changes during the restore.
 
 use super::*;
-use crate::config::ServerConfig;
-use crate::recovery::BackupError;
-use crate::storage::{self, OpenError};
 use std::assert_matches;
 use std::cell::Cell;
 use std::sync::Arc;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::{ConnId, EntryMeta, NodeId, Revision, WallTime};
 use zabkeeper_core::zab::{Member, Membership};
+use zabkeeper_runtime_mio::config::ServerConfig;
+use zabkeeper_runtime_mio::recovery::BackupError;
+use zabkeeper_runtime_mio::recovery::{RestoreFailure, StoppedNode};
+use zabkeeper_runtime_mio::storage;
+use zabkeeper_runtime_mio::storage::OpenError;
 use zabkeeper_tree::api::{Command, Path};
 use zabkeeper_tree::store::Store;
 

@@ -3,9 +3,9 @@
 use super::protocol::Protocol;
 use super::session_secrets::SessionSecrets;
 use super::sockets::ClientSockets;
-use crate::config::AnonymousAccess;
-use crate::server::context::Context;
-use crate::server::undelete_token::UndeleteToken;
+use crate::context::Context;
+use crate::settings::AnonymousAccess;
+use crate::undelete_token::UndeleteToken;
 use zabkeeper_core::types::{ConnId, Operation};
 use zabkeeper_tree::api::{
     Command, Op, OperatorRequest, Refusal, RequestResult, Response, SessionCommand, SessionError,
@@ -36,7 +36,7 @@ pub(super) fn check(
         return;
     }
     // The mode can change while the connection is open.
-    let requires_node_tls = cx.tls.iter().any(|tls| tls.mode().requires_node_tls());
+    let requires_node_tls = cx.tls().into_iter().any(|tls| tls.mode().requires_node_tls());
     let refusal = if needs_login(op, shared.anonymous_access, requires_node_tls) {
         // After `AuthenticationRequired`, a client would connect again and again.
         Some(RequestResult::Refused(Refusal::PermissionDenied))

@@ -3,12 +3,12 @@
 //!
 //! The lines name keys, so they go only to the log, and never to the console.
 
-use crate::event_log::{AUDIT_SUMMARY_INTERVAL, AuditLimiter, Suppressed};
-use crate::metrics::{Counter, Metrics};
 use log::Level;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use zabkeeper_core::types::Instant;
+use zabkeeper_runtime_mio::metrics::{Counter, Metrics};
+use zabkeeper_runtime_mio::parts::{AUDIT_SUMMARY_INTERVAL, AuditLimiter, Suppressed};
 use zabkeeper_tree::api::{AccessName, CallerId, Grant, Path, Permission, Permissions};
 use zabkeeper_tree::service::{AuditActor, AuditEvent, AuditKind};
 

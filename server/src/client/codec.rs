@@ -1,7 +1,7 @@
 //! The types that the codecs of all protocols share.
 
-use crate::metrics::Counter;
 use zabkeeper_proto::{ReplyEncoder, StatusDetails};
+use zabkeeper_runtime_mio::metrics::Counter;
 use zabkeeper_tree::service::InboundRequest;
 
 #[derive(Debug)]

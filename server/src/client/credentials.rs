@@ -1,11 +1,12 @@
 //! Finds the client connections whose certificates no longer count, and keeps track of the clients
 //! without TLS.
 
-use crate::engine::ports::Port;
-use crate::tls::{PortTls, unix_time};
+use crate::context::Context;
 use rustls::pki_types::CertificateDer;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
+use zabkeeper_runtime_mio::parts::Port;
+use zabkeeper_runtime_mio::tls::parts::{PortTls, unix_time};
 use zabkeeper_tree::api::VerifiedIdentity;
 
 /// Maximum number of addresses of plain-text clients in the status.
@@ -25,24 +26,29 @@ impl ClientCertificate {
     }
 }
 
+/// The TLS that verifies native clients, and the one for ZooKeeper's, which both its listeners share.
+pub(super) fn verifiers(cx: &Context) -> [Option<PortTls>; 2] {
+    [cx.port_tls(Port::Requests), cx.frontend_ports().find_map(|port| cx.port_tls(port))]
+}
+
 /// Verifies the certificates of open connections, each distinct one only once.
 #[derive(Default)]
 pub(super) struct CertificateChecker {
     /// The identity of a chain, and the generation of the credentials that have verified it.
-    verdicts: HashMap<(Port, Vec<CertificateDer<'static>>), (VerifiedIdentity, u64)>,
+    verdicts: HashMap<(bool, Vec<CertificateDer<'static>>), (VerifiedIdentity, u64)>,
 }
 
 impl CertificateChecker {
     /// The error is the reason why the connection must be closed.
     pub(super) fn check(
         &mut self,
-        port: Port,
+        is_zookeeper: bool,
         tls: &PortTls,
         certificate: &mut ClientCertificate,
         chain: &[CertificateDer<'static>],
     ) -> Result<(), &'static str> {
         let (identity, generation) =
-            self.verdicts.entry((port, chain.to_vec())).or_insert_with(|| {
+            self.verdicts.entry((is_zookeeper, chain.to_vec())).or_insert_with(|| {
                 let generation = tls.generation();
                 (tls.identify(chain).unwrap_or_default(), generation)
             });

@@ -3,6 +3,7 @@
 
 use super::audit::{AuditLine, AuditLog};
 use super::credentials::CertificateChecker;
+use super::credentials::verifiers;
 use super::load_sampler::SampleRequest;
 use super::local_requests::LocalRequests;
 use super::native_codec::NativeCodec;
@@ -15,12 +16,8 @@ use super::zookeeper::kerberos::KerberosLogins;
 use super::zookeeper::port::ZooKeeperPort;
 use super::zookeeper::stats::SocketStats;
 use super::zookeeper::words;
-use crate::engine::port_handler::PortHandler;
-use crate::engine::ports::Port;
-use crate::metrics::Counter;
-use crate::server::context::{Context, current_backlog};
-use crate::server::shared::ServerShared;
-use crate::tls::{Established, TlsMode, TlsSession, unix_time};
+use crate::context::{Context, current_backlog};
+use crate::shared::ServerShared;
 use log::Level;
 use mio::event::Event as PollEvent;
 use mio::net::TcpStream;
@@ -33,6 +30,11 @@ use zabkeeper_client::parts::Clock;
 use zabkeeper_core::replica::{ClientRequest, Replica};
 use zabkeeper_core::types::{ConnId, Instant, Micros, RequestId, Revision, SessionId};
 use zabkeeper_proto::StatusDetails;
+use zabkeeper_runtime_mio::metrics::Counter;
+use zabkeeper_runtime_mio::parts::Port;
+use zabkeeper_runtime_mio::parts::PortHandler;
+use zabkeeper_runtime_mio::tls::TlsMode;
+use zabkeeper_runtime_mio::tls::parts::{Established, TlsSession, unix_time};
 use zabkeeper_tree::api::{Effect, Op, Query, RequestResult, Response, ZkWatchCounts};
 use zabkeeper_tree::service::{InboundRequest, Service};
 use zabkeeper_tree::store::Store;
@@ -69,18 +71,18 @@ impl PortHandler<Replica<Store>> for ClientHandler {
     }
 
     fn accept_tls(&mut self, cx: &mut Context, established: Established) {
-        let Established { stream, addr, session, is_zookeeper } = established;
-        let port = if is_zookeeper { Port::ZooKeeperTls } else { Port::Requests };
+        let port = established.frontend_port().map_or(Port::Requests, Port::Frontend);
+        let (stream, addr, session) = established.into_parts();
         self.open(cx, port, stream, addr, Some(session));
     }
 
     fn on_tls_check(&mut self, cx: &mut Context) {
-        if let Some(tls) = &cx.tls {
+        if let Some(tls) = cx.tls() {
             self.service.set_requires_authentication(tls.mode().requires_client_tls());
             self.service.set_authenticates_members(tls.mode() != TlsMode::Allow);
         }
-        let [native_generation, zookeeper_generation] = [Port::Requests, Port::ZooKeeperTls]
-            .map(|port| cx.port_tls(port).map_or(0, |tls| tls.generation()));
+        let [native_generation, zookeeper_generation] =
+            verifiers(cx).map(|tls| tls.map_or(0, |tls| tls.generation()));
         let now = unix_time();
         let unchecked = self.sockets.iter().filter(|socket| {
             let is_zookeeper = socket.protocol.is_zookeeper();
@@ -236,11 +238,11 @@ impl ClientHandler {
             return;
         }
         cx.telemetry.metrics().increment(Counter::ClientAccepted);
-        if port.is_zookeeper() {
+        if port.is_frontend() {
             self.service.reclaim_status_slot(from.ip());
         }
         let (id, has_slot) = self.service.on_opened(cx.now.at, from.ip());
-        if port.is_zookeeper() {
+        if port.is_frontend() {
             cx.telemetry.metrics().increment(Counter::ZooKeeperAccepted);
             self.service.mark_zookeeper(id);
         }
@@ -249,7 +251,7 @@ impl ClientHandler {
             // The first request may have been read with the end of the handshake.
             self.service.on_readable(cx.now.at, id);
         }
-        let x509_id = session.as_ref().and_then(|session| session.x509_id.clone());
+        let x509_id = session.as_ref().and_then(|session| session.subject.clone());
         let x509_id = x509_id
             .and_then(|id| id.map_err(|reason| report_missing_x509_id(cx, from, reason)).ok());
         let opened = self
@@ -314,21 +316,23 @@ impl ClientHandler {
         if self.unchecked_conns.is_empty() {
             return;
         }
-        let mut checker = CertificateChecker::default();
+        let (mut checker, verifiers) = (CertificateChecker::default(), verifiers(cx));
         let deadline = Clock::coarse_now() + CERTIFICATE_CHECK_BUDGET;
         while Clock::coarse_now() < deadline
             && let Some(id) = self.unchecked_conns.pop()
         {
             let Some(socket) = self.sockets.get_mut(id) else { continue };
-            let port = socket.tls_port();
-            let Some(tls) = cx.port_tls(port) else { continue };
+            let is_zookeeper = socket.protocol.is_zookeeper();
+            let Some(tls) = &verifiers[usize::from(is_zookeeper)] else { continue };
             let Some(certificate) = &mut socket.certificate else { continue };
             let chain = socket.conn.tls().and_then(|tls| tls.peer_certificates());
-            if let Err(reason) = checker.check(port, &tls, certificate, chain.unwrap_or_default()) {
+            if let Err(reason) =
+                checker.check(is_zookeeper, tls, certificate, chain.unwrap_or_default())
+            {
                 let text =
                     format!("audit: disconnected the client {}: {reason}", socket.conn.peer());
                 cx.telemetry.log_and_count(Counter::TlsClientClosed, Level::Warn, cx.now, &text);
-                if port.is_zookeeper() {
+                if is_zookeeper {
                     cx.telemetry.metrics().increment(Counter::ZooKeeperCloseRefused);
                 }
                 socket.conn.deregister(cx.registry());
@@ -372,7 +376,7 @@ impl ClientHandler {
         x509_id: Option<String>,
     ) -> io::Result<Protocol> {
         match &self.sockets.zookeeper_port {
-            Some(zookeeper) if port.is_zookeeper() => Ok(Protocol::ZooKeeper {
+            Some(zookeeper) if port.is_frontend() => Ok(Protocol::ZooKeeper {
                 codec: new_codec(Arc::clone(&zookeeper.codec_config), from.ip(), x509_id)?,
                 stats: Box::new(SocketStats::new(cx.now.wall)),
             }),
@@ -499,7 +503,7 @@ impl ClientHandler {
             let text = format!(
                 "{}: overloaded: the oldest of {waiting} waiting clients has waited for {} ms. {} bytes wait \
                  for the disk, {} reads for the tree. The longest turn took {}",
-                cx.shared.node,
+                cx.node_id(),
                 waited.get() / 1000,
                 current_backlog(cx).disk_bytes,
                 current_backlog(cx).deferred_reads,

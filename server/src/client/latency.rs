@@ -1,8 +1,8 @@
 //! Measures how long the requests of a connection wait for their replies.
 
-use crate::metrics::{Counter, Metrics, Timer};
 use std::collections::VecDeque;
 use zabkeeper_core::types::{Instant, Micros};
+use zabkeeper_runtime_mio::metrics::{Counter, Metrics, Timer};
 use zabkeeper_tree::api::{Op, RequestResult, ZkRequest};
 
 /// The start times of the requests that wait for a reply, oldest first. The oldest entry is

@@ -2,14 +2,14 @@
 
 use super::codec::{DecodedRequest, EncodingCache, InvalidInput, RequestProgress};
 use super::session_secrets::SessionSecrets;
-use crate::engine::protocol_error::ProtocolError;
-use crate::metrics::Counter;
-use crate::tls::{UNEXPECTED_CLIENT_HELLO, is_client_hello};
 use zabkeeper_core::types::Micros;
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::client::{self, ClientRequest};
 use zabkeeper_proto::frame::{self, Frame};
 use zabkeeper_proto::{DecodeError, FrameError, encode_status};
+use zabkeeper_runtime_mio::metrics::Counter;
+use zabkeeper_runtime_mio::parts::ProtocolError;
+use zabkeeper_runtime_mio::tls::parts::{UNEXPECTED_CLIENT_HELLO, is_client_hello};
 use zabkeeper_tree::api::{AccessResponse, CallerId, Op, Refusal, RequestResult, Response};
 use zabkeeper_tree::service::{InboundRequest, Reply};
 use zabkeeper_tree::store::request_cost;

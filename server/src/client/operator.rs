@@ -1,10 +1,10 @@
 //! Passes the requests of operators to the node.
 
 use super::audit::describe_actor;
-use crate::engine::operator::{self, RejectionResult};
-use crate::server::context::Context;
-use crate::server::server_lines::record::keep_lines;
+use crate::context::Context;
+use crate::server_lines::record::keep_lines;
 use zabkeeper_core::zab::{AdminRequest, Event};
+use zabkeeper_runtime_mio::parts::{RejectionResult, operator};
 use zabkeeper_tree::api::OperatorRequest;
 use zabkeeper_tree::service::AuditActor;
 
@@ -18,6 +18,6 @@ pub(super) fn execute(
     if let AdminRequest::Change(change) = &mut request {
         keep_lines(cx.latest_members(), &mut change.steps);
     }
-    cx.pending_events.push_back(Event::Administer(request));
+    cx.push_event(Event::Administer(request));
     Ok(())
 }

@@ -3,13 +3,13 @@
 use super::audit::describe_actor;
 use super::load_sampler::{RemoteSample, SampleRequest};
 use super::sockets::ClientSockets;
+use crate::context::Context;
 use crate::formats::top::{ClientLoad, LoadSample, MAX_DEPTH, MAX_SECONDS};
-use crate::metrics::Counter;
-use crate::server::context::Context;
 use log::Level;
 use std::cmp::Reverse;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use zabkeeper_core::types::{ConnId, Micros};
+use zabkeeper_runtime_mio::metrics::Counter;
 use zabkeeper_tree::api::{CallerId, LoadRequest, Refusal, RequestResult, Response};
 use zabkeeper_tree::service::{AuditActor, AuditEvent, AuditKind};
 
@@ -25,7 +25,7 @@ pub(super) fn poll(
     request: &LoadRequest,
 ) -> RequestResult<Response> {
     // The sample has names that ACLs protect. Without certificates, anybody can pass as a node.
-    let requires_node_tls = cx.tls.iter().any(|tls| tls.mode().requires_node_tls());
+    let requires_node_tls = cx.tls().into_iter().any(|tls| tls.mode().requires_node_tls());
     if requires_node_tls && !matches!(sender.caller, CallerId::Node | CallerId::Admin) {
         let kind = AuditKind::MissingCredentials { operation: "a measurement of the load" };
         let event = AuditEvent::new(kind, sender.clone(), cx.replica.applied_revision());

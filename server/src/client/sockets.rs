@@ -9,22 +9,22 @@ use super::protocol::Protocol;
 use super::zookeeper::kerberos::KerberosLogins;
 use super::zookeeper::port::ZooKeeperPort;
 use super::zookeeper::stats::PortStats;
-use crate::config::AnonymousAccess;
-use crate::engine::monitoring::details::status_details;
-use crate::engine::ports::Port;
-use crate::net::Conn;
-use crate::server::context::Context;
-use crate::server::shared::ServerShared;
-use crate::tls::TlsSession;
+use crate::context::Context;
+use crate::settings::AnonymousAccess;
+use crate::shared::ServerShared;
 use mio::net::TcpStream;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
+use zabkeeper_client::parts::Conn;
 use zabkeeper_core::types::{ConnId, Instant, Txid, slot_index};
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::StatusDetails;
+use zabkeeper_runtime_mio::parts::Port;
+use zabkeeper_runtime_mio::parts::status_details;
+use zabkeeper_runtime_mio::tls::parts::TlsSession;
 use zabkeeper_tree::api::{RequestResult, Response, VerifiedIdentity};
 use zabkeeper_tree::service::{AuditEvent, Reply, Service};
 
@@ -84,11 +84,6 @@ impl ClientSocket {
             Protocol::ZooKeeper { .. } => "zookeeper",
         };
         SampledConn { id: self.id, addr: self.conn.peer(), protocol }
-    }
-
-    /// The port whose TLS has verified the certificate of this socket, if it has one.
-    pub(super) const fn tls_port(&self) -> Port {
-        if self.protocol.is_zookeeper() { Port::ZooKeeperTls } else { Port::Requests }
     }
 
     /// Decodes the next request, and removes it from the receive buffer.
@@ -179,7 +174,7 @@ impl ClientSockets {
         certificate: Option<Box<ClientCertificate>>,
         is_plain_text: bool,
     ) {
-        if is_plain_text && cx.tls.is_some() {
+        if is_plain_text && cx.tls().is_some() {
             self.plain_text_clients.add(conn.peer().ip(), protocol.is_zookeeper());
         }
         let index = slot_index(id);
@@ -265,13 +260,13 @@ impl ClientSockets {
             status.plain_text_client_addrs = self.plain_text_clients.some_addrs();
             status.plain_text_zookeeper_clients = self.plain_text_clients.zookeeper_total();
         }
-        if let Some(tls) = &cx.zookeeper_tls {
+        if let Some(tls) = &self.shared.zookeeper_tls {
             details.expiry_warnings.extend(tls.certificate().expiry_warning());
             details.refused_reloads.extend(tls.reload_failures().current());
         }
         if let Some(port) = &self.zookeeper_port {
             details.refused_reloads.extend(port.sasl_reload_failures.current());
-            if cx.tls.is_some() {
+            if cx.tls().is_some() {
                 let table = cx.replica.app().access();
                 details.zookeeper_clients_without_user = port.identities.count_without_user(table);
             }

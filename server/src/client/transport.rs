@@ -5,18 +5,18 @@ use super::protocol::Protocol;
 use super::sockets::{ClientSocket, ClientSockets};
 use super::zookeeper::{faults, words};
 use super::{anonymous, latency, operator, remote_sample};
+use crate::context::Context;
 use crate::formats::escape::shorten;
-use crate::metrics::{Counter, Timer};
-use crate::net::ReadStatus;
-use crate::server::context::Context;
-use crate::tls::{LATE_CLIENT_HELLO, is_client_hello};
 use log::Level;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
+use zabkeeper_client::parts::ReadStatus;
 use zabkeeper_client::parts::tls::digest_token;
 use zabkeeper_core::replica::Replica;
 use zabkeeper_core::types::{ConnId, Payload, SessionId};
 use zabkeeper_core::zab::Status;
+use zabkeeper_runtime_mio::metrics::{Counter, Timer};
+use zabkeeper_runtime_mio::tls::parts::{LATE_CLIENT_HELLO, is_client_hello};
 use zabkeeper_tree::api::{
     Op, OperatorRequest, Refusal, RequestResult, Response, SessionClient, Token, TokenDigest,
     ZkWatchCounts,
@@ -77,7 +77,7 @@ impl Transport for ClientTransport<'_> {
     }
 
     fn awaits_majority(&self) -> bool {
-        self.cx.shared.published.awaits_majority()
+        self.sockets.shared.published.awaits_majority()
     }
 
     fn is_subscribed(&mut self, id: ConnId) -> bool {
@@ -232,7 +232,15 @@ impl Transport for ClientTransport<'_> {
         {
             let has_session = codec.session().is_some();
             let client = socket.conn.peer();
-            faults::report_close(self.cx, client, stats, has_session, fault, &port.memory);
+            faults::report_close(
+                self.cx,
+                client,
+                stats,
+                has_session,
+                fault,
+                &port.memory,
+                &self.sockets.shared.published,
+            );
             if let Some(failure) = codec.auth_failure() {
                 faults::report_auth_failure(self.cx, socket.conn.peer(), failure);
             }
@@ -265,7 +273,7 @@ impl Transport for ClientTransport<'_> {
 
     fn describe_client(&mut self, id: ConnId, session: SessionId) -> Option<SessionClient> {
         let socket = self.sockets.get_mut(id)?;
-        let mut client = SessionClient::new(session, self.cx.shared.node, socket.conn.peer());
+        let mut client = SessionClient::new(session, self.cx.node_id(), socket.conn.peer());
         client.address.set_ip(client.address.ip().to_canonical());
         if let Protocol::ZooKeeper { codec, .. } = &socket.protocol {
             let logins = codec.login_names().take(MAX_SHOWN_LOGINS);
@@ -291,7 +299,7 @@ impl Transport for ClientTransport<'_> {
 
 /// Prepares a connection for being closed because of invalid input.
 fn reject_input(cx: &mut Context, socket: &mut ClientSocket, invalid: &InvalidInput) {
-    let is_late_hello = cx.tls.is_some()
+    let is_late_hello = cx.tls().is_some()
         && !socket.protocol.is_zookeeper()
         && is_client_hello(socket.conn.unread()) == Some(true);
     // A reply would tell the client that this node has no TLS, and the client would give up.

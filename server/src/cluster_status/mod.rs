@@ -1,14 +1,14 @@
 //! Queries the status of all nodes of an ensemble.
 //!
 //! ```no_run
-//! use zabkeeper_runtime_mio::client::ClientOptions;
+//! use zabkeeper_client::ClientOptions;
 //! use zabkeeper_runtime_mio::cluster_status::ClusterStatus;
 //!
 //! let cluster = ClusterStatus::query(&ClientOptions::new(vec!["10.0.0.1:5003".into()]))?;
 //! if let Some(leader) = cluster.leader() {
 //!     println!("{} leads", leader.node);
 //! }
-//! # Ok::<(), zabkeeper_runtime_mio::client::ClientError>(())
+//! # Ok::<(), zabkeeper_client::ClientError>(())
 //! ```
 
 mod json;
@@ -25,10 +25,10 @@ mod split_brain;
 mod summary;
 mod text;
 
-pub use crate::engine::monitoring::role_name::role_name;
 pub use json::members_json;
 pub use reports::{NO_ADDRESS_ERROR, NodeReport};
 #[doc(hidden)]
 pub use session_clients::SessionClients;
 pub use summary::ClusterStatus;
 pub use text::describe_issue;
+pub use zabkeeper_runtime_mio::parts::role_name;

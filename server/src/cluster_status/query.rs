@@ -6,7 +6,6 @@ use super::reports::{
 };
 use super::server_lines::ask_waiting_node;
 use super::summary::ClusterStatus;
-use crate::server::Observation;
 use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -15,6 +14,7 @@ use zabkeeper_client::{Client, ClientError, ClientOptions, Options};
 use zabkeeper_core::types::{ClusterId, Incarnation};
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::StatusDetails;
+use zabkeeper_runtime_mio::parts::Observation;
 
 /// Maximum time to wait for a node. A healthy node replies immediately.
 pub(super) const MAX_NODE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,12 +3,12 @@
 use super::responses::describe_dropped_state;
 use super::server_lines;
 use super::summary::ClusterStatus;
-use crate::build_info::describe_outdated_release;
-use crate::tls::TlsStatus;
 use serde_json::{Value, json};
 use std::time::{SystemTime, UNIX_EPOCH};
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Status;
+use zabkeeper_runtime_mio::build_info::describe_outdated_release;
+use zabkeeper_runtime_mio::tls::TlsStatus;
 use zabkeeper_tree::api::AccessMode;
 
 const SECS_PER_HOUR: u64 = 3600;

@@ -1,11 +1,11 @@
 //! What the replies of all nodes say about their ensemble.
 
 use super::reports::{NodeReport, absent_members, is_same_ensemble, newest_status};
-use crate::admin_client::transport::describe_unreached_leader;
 use std::collections::{BTreeMap, BTreeSet};
 use zabkeeper_core::types::{Digest, Incarnation, NodeId};
 use zabkeeper_core::zab::{HealthIssue, RoleStatus, Status};
 use zabkeeper_proto::StatusDetails;
+use zabkeeper_runtime_mio::admin_client::describe_unreached_leader;
 
 /// The result of querying all nodes of an ensemble.
 #[derive(Clone, Debug)]

@@ -3,12 +3,12 @@
 use super::escape::excerpt;
 use super::words::split_words;
 use super::{duration, parse_key};
-use crate::text::{confusable_hint, json_confusable_hint};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use zabkeeper_core::types::{Payload, Revision};
+use zabkeeper_runtime_mio::text::{confusable_hint, json_confusable_hint};
 use zabkeeper_tree::api::{Check, CreateMode, ExpectedState, ParentPolicy, Path, Step, Txn};
 
 /// The keyword that marks the word before it as a value in base64.

@@ -4,13 +4,13 @@ use super::directory::{Directory, PAIR_DIVISOR};
 use super::error::RecordError;
 use super::files::{UNFINISHED_BASE, base_path, unless_missing};
 use crate::backup::{BackupHeader, BackupWriter};
-use crate::server::state_copy::StateCopy;
-use crate::storage::{private_open_options, sync_dir};
+use crate::state_copy::StateCopy;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::thread::sleep;
 use std::time::Instant;
 use zabkeeper_core::zab::Status;
+use zabkeeper_runtime_mio::storage::{private_open_options, sync_dir};
 
 pub(super) struct BaseWriter {
     copy: StateCopy,

@@ -5,12 +5,12 @@ use super::files::{
     Pair, UNFINISHED_BASE, is_missing_or_denied, list_pairs, parse_segments_dir, unless_missing,
 };
 use super::owner::Owner;
-use crate::storage::{FreeSpace, create_private_dir, query_free_space, sync_dir};
 use std::collections::VecDeque;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
+use zabkeeper_runtime_mio::storage::{FreeSpace, create_private_dir, query_free_space, sync_dir};
 
 /// Subdirectories with this prefix have the history of an earlier ensemble, until it expires.
 const EARLIER_PREFIX: &str = "earlier-";

@@ -6,12 +6,12 @@ use super::error::{HistoryError, RecordError};
 use super::files::{is_missing_or_denied, log_path};
 use super::log_format::{LogDecoder, Mark};
 use crate::backup::{BackupReader, ends_with_trailer};
-use crate::recovery::BackupError;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::Path;
 use zabkeeper_core::types::Digest;
+use zabkeeper_runtime_mio::recovery::BackupError;
 
 /// The sizes of the logs that the recorder does not append to, by their revisions.
 pub(super) struct FinishedLogs(BTreeMap<u64, u64>);

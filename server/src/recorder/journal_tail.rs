@@ -1,11 +1,11 @@
 //! Reads committed entries from the journal of a running node.
 
 use super::error::RecordError;
-use crate::storage::compression::CompressedCommands;
-use crate::storage::fs::JournalFs;
-use crate::storage::{LogReadRequest, LogReader};
 use zabkeeper_core::types::Txid;
 use zabkeeper_core::zab::{Entry, Position};
+use zabkeeper_runtime_mio::storage::compression::CompressedCommands;
+use zabkeeper_runtime_mio::storage::fs::JournalFs;
+use zabkeeper_runtime_mio::storage::{LogReadRequest, LogReader};
 
 /// Reads at least one entry after `after`. The node must have applied and flushed `upto`.
 pub(super) fn read_committed(

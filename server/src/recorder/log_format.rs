@@ -6,9 +6,6 @@ use super::error::HistoryError;
 use super::files::{log_path, segments_dir};
 use super::segment_reader::{SegmentReader, SegmentReference};
 use crate::backup::{BLOCK_HEADER_BYTES, encode_block, try_read_block};
-use crate::recovery::BackupError;
-use crate::storage::compression::CompressedCommands;
-use crate::storage::{position_from_numbers, position_to_numbers};
 use std::fmt;
 use std::fs::File;
 use std::io::{BufReader, Read};
@@ -17,6 +14,9 @@ use std::path::{Path, PathBuf};
 use zabkeeper_core::types::{Digest, Txid, WallTime};
 use zabkeeper_core::zab::{Entry, Position, Record};
 use zabkeeper_proto::record;
+use zabkeeper_runtime_mio::recovery::BackupError;
+use zabkeeper_runtime_mio::storage::compression::CompressedCommands;
+use zabkeeper_runtime_mio::storage::{position_from_numbers, position_to_numbers};
 
 const LOG_MAGIC: &[u8] = b"zabkeeper history 1\n";
 
@@ -333,5 +333,28 @@ fn block_error(path: &Path, revision: u64, error: BackupError) -> HistoryError {
             HistoryError::damaged(path, revision, format!("it is damaged at byte {offset}: {what}"))
         }
         error => HistoryError::unreadable(path, error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The file has a compressed record of the journal, and then its batch in a history.
+    #[test]
+    fn compressed_batch_has_the_golden_bytes() {
+        let decode_hex = |line: &str| -> Vec<u8> {
+            let (pairs, _) = line.split_once(' ').unwrap().1.as_bytes().as_chunks::<2>();
+            let parse = |pair: &[u8; 2]| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16);
+            pairs.iter().map(|pair| parse(pair).unwrap()).collect()
+        };
+        let golden: Vec<_> =
+            include_str!("golden-compressed.txt").lines().map(decode_hex).collect();
+        let (record, compressed) = CompressedCommands::decode_record(&golden[0]).unwrap();
+        let Record::Append { entries, .. } = record else { panic!("{record:?}") };
+        let position = entries[1].position();
+        let mark = Mark { position, time: position.time, digest: None };
+        let batch = LogEncoder::default().encode_compressed_batch(entries, &compressed, &mark);
+        assert_eq!(batch, golden[1]);
     }
 }

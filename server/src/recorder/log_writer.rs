@@ -5,8 +5,6 @@ use super::error::RecordError;
 use super::files::{log_path, unless_missing};
 use super::integrity::check_log;
 use super::log_format::{LogDecoder, LogEncoder, Mark};
-use crate::storage::compression::CompressedCommands;
-use crate::storage::{private_open_options, sync_dir};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -14,6 +12,8 @@ use std::path::PathBuf;
 use std::time::Instant;
 use zabkeeper_core::types::Txid;
 use zabkeeper_core::zab::Entry;
+use zabkeeper_runtime_mio::storage::compression::CompressedCommands;
+use zabkeeper_runtime_mio::storage::{private_open_options, sync_dir};
 
 /// A larger flush would hold up those of the journal, and the journal's cache would overflow meanwhile.
 const MAX_UNFLUSHED_BYTES: usize = 2 << 20;
@@ -151,12 +151,13 @@ impl LogWriter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::ServerOptions;
     use crate::recorder::directory::Retention;
     use crate::recorder::owner::Owner;
+    use crate::settings::Settings;
     use std::time::Duration;
     use zabkeeper_core::types::{Epoch, WallTime};
     use zabkeeper_core::zab::{EntryBody, Position};
+    use zabkeeper_runtime_mio::config::ServerOptions;
 
     fn append_command(log: &mut LogWriter, dir: &mut Directory, bytes: usize) {
         let last = log.end();
@@ -170,7 +171,7 @@ mod tests {
     #[test]
     fn only_flushes_by_size_wait_for_the_pause_after_a_slow_flush() {
         let root = tempfile::tempdir().unwrap();
-        let owner = Owner::new(&ServerOptions::local(1, root.path()).unwrap()[0], None);
+        let owner = Owner::new(&Settings::local(1, root.path()).unwrap()[0], None);
         let retention = Retention { max_age: Duration::MAX, max_bytes: 1 << 30, min_free_bytes: 0 };
         let mut dir = Directory::open(&root.path().join("history"), retention, &owner).unwrap();
         dir.prune(0, 0).unwrap();

@@ -1,8 +1,7 @@
 //! Keeps two nodes from using the same history directory.
 
 use super::files::unless_missing;
-use crate::config::ServerOptions;
-use crate::storage::replace_file;
+use crate::settings::Settings;
 use rustix::process::geteuid;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -10,6 +9,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 use std::{fs, io, thread};
 use zabkeeper_core::types::Incarnation;
+use zabkeeper_runtime_mio::storage::replace_file;
 
 pub(super) const OWNER_FILE: &str = "owner";
 /// A directory that hangs must not prevent the start. The recorder repeats the check.
@@ -26,19 +26,19 @@ pub(crate) struct Owner {
 
 impl Owner {
     /// A node without data has no incarnation yet.
-    pub(crate) fn new(options: &ServerOptions, incarnation: Option<Incarnation>) -> Self {
-        let node = options.node();
+    pub(crate) fn new(settings: &Settings, incarnation: Option<Incarnation>) -> Self {
+        let node = settings.node();
         let member = node.membership.members().get(&node.node);
         Self {
             address: member.map(|it| it.message_addr().to_owned()).unwrap_or_default(),
             incarnation: incarnation.map(|it| it.to_string()).unwrap_or_default(),
-            has_default_dir: configured_dir(options).is_none(),
+            has_default_dir: configured_dir(settings).is_none(),
         }
     }
 
     /// Fails only if `History.Dir` is certainly another node's.
-    pub(crate) fn check_configured_dir(&self, options: &ServerOptions) -> Result<(), String> {
-        let Some(dir) = configured_dir(options) else { return Ok(()) };
+    pub(crate) fn check_configured_dir(&self, settings: &Settings) -> Result<(), String> {
+        let Some(dir) = configured_dir(settings) else { return Ok(()) };
         let file = dir.join(OWNER_FILE);
         let (sender, receiver) = sync_channel(1);
         let _ = thread::Builder::new().spawn(move || sender.send(fs::read_to_string(file)));
@@ -98,6 +98,6 @@ fn check_permissions(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn configured_dir(options: &ServerOptions) -> Option<&Path> {
-    options.history.as_ref()?.dir.as_deref()
+fn configured_dir(settings: &Settings) -> Option<&Path> {
+    settings.history.as_ref()?.dir.as_deref()
 }

@@ -8,15 +8,15 @@ use super::integrity::{FinishedLogs, is_base_intact};
 use super::journal_tail::read_committed;
 use super::log_format::{LogDecoder, Mark};
 use super::log_writer::LogWriter;
-use crate::server::handle::Handle;
-use crate::server::state_copy::StateCopy;
-use crate::storage::LogReader;
-use crate::storage::compression::CompressedCommands;
-use crate::storage::fs::DirFs;
+use crate::handle::Handle;
+use crate::state_copy::StateCopy;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 use zabkeeper_core::types::{Digest, Txid, WallTime};
 use zabkeeper_core::zab::{Entry, Status};
+use zabkeeper_runtime_mio::storage::LogReader;
+use zabkeeper_runtime_mio::storage::compression::CompressedCommands;
+use zabkeeper_runtime_mio::storage::fs::DirFs;
 
 /// Small enough that a batch fits into the smallest `History.Bytes` beside a full pair.
 const MAX_BATCH_BYTES: usize = 256 << 10;

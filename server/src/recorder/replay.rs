@@ -4,7 +4,6 @@ use super::error::HistoryError;
 use super::index::{LogInfo, Point, RecordedRange};
 use super::log_format::LogDecoder;
 use crate::backup::{BackupHeader, BackupReader, finish_tree, load_part};
-use crate::recovery::apply_entry;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::BufReader;
@@ -12,6 +11,7 @@ use std::path::Path;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::{Digest, Revision, Version};
 use zabkeeper_core::zab::{Entry, EntryBody, SUPPORTED_VERSIONS};
+use zabkeeper_runtime_mio::recovery::parts::apply_entry;
 use zabkeeper_tree::api::{Effect, Response};
 use zabkeeper_tree::store::Store;
 

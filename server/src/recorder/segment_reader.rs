@@ -2,12 +2,12 @@
 
 use super::error::HistoryError;
 use super::files::{list_segments, log_path, unless_missing};
-use crate::storage::read_span;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::ops::Range;
 use std::path::PathBuf;
 use zabkeeper_core::zab::Entry;
+use zabkeeper_runtime_mio::storage::read_span;
 
 /// This is twice as many segments as a pair has by default.
 const MAX_OPEN_SEGMENTS: usize = 128;

@@ -7,13 +7,9 @@ use super::files::list_pairs;
 use super::owner::Owner;
 use super::recording::{Recording, ensemble_id};
 use super::resume::{read_newest_log, set_aside_other_ensembles};
-use crate::config::{DEFAULT_HISTORY_DIR, ServerOptions};
-use crate::engine::resources::default_tree_bytes;
-use crate::metrics::Counter;
-use crate::server::handle::Handle;
-use crate::server::shared::HistoryGauges;
-use crate::storage::fs::DirFs;
-use crate::storage::{LogReader, absolute_path, query_free_space};
+use crate::handle::Handle;
+use crate::settings::Settings;
+use crate::shared::HistoryGauges;
 use std::convert::Infallible;
 use std::os::unix::fs::MetadataExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -22,6 +18,11 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use std::{io, mem, thread};
 use zabkeeper_core::types::{ReadLevel, Txid, WallTime};
 use zabkeeper_core::zab::{HealthIssue, Status};
+use zabkeeper_runtime_mio::metrics::Counter;
+use zabkeeper_runtime_mio::parts::default_tree_bytes;
+use zabkeeper_runtime_mio::storage::DEFAULT_HISTORY_DIR;
+use zabkeeper_runtime_mio::storage::fs::DirFs;
+use zabkeeper_runtime_mio::storage::{LogReader, absolute_path, query_free_space};
 use zabkeeper_tree::api::{Op, Query, RequestResult};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -38,17 +39,12 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Nobody joins the thread, because its directory may hang. It ends soon after the node.
-pub(crate) fn spawn(
-    options: &ServerOptions,
-    owner: Owner,
-    node: Handle,
-    journal: LogReader<DirFs>,
-) {
-    let data_dir = absolute_path(options.node().data_dir.clone());
+pub(crate) fn spawn(settings: &Settings, owner: Owner, node: Handle, journal: LogReader<DirFs>) {
+    let data_dir = absolute_path(settings.node().data_dir.clone());
     let default_dir = data_dir.join(DEFAULT_HISTORY_DIR);
-    let Some(config) = &options.history else { return warn_of_leftovers(&node, &default_dir) };
-    let min_free_bytes = options.node().storage.free_bytes;
-    let limits = &options.node().core.limits;
+    let Some(config) = &settings.history else { return warn_of_leftovers(&node, &default_dir) };
+    let min_free_bytes = settings.node().storage.free_bytes;
+    let limits = &settings.node().core.limits;
     let tree_memory_bytes = default_tree_bytes(node.storage_engine());
     let recorder = Recorder {
         node: node.clone(),

@@ -2,12 +2,12 @@
 
 use super::report::Report;
 use super::stored;
-use crate::engine::address_change::save_addresses;
-use crate::engine::published::{Published, Readiness};
-use crate::storage::OpenError;
+use crate::published::{Published, Readiness};
 use std::collections::BTreeSet;
 use std::path::Path;
 use zabkeeper_core::zab::Addresses;
+use zabkeeper_runtime_mio::parts::save_addresses;
+use zabkeeper_runtime_mio::storage::OpenError;
 
 pub(crate) enum Effect {
     WriteFile(&'static str, serde_json::Value),
@@ -29,7 +29,7 @@ impl Effect {
             Self::SaveAddresses(addresses) => save_addresses(dir, &addresses),
             Self::SetReadiness(readiness) => published.set_readiness(readiness),
             Self::AwaitMajority(awaits) => published.set_awaits_majority(awaits),
-            Self::AllowAddresses(addresses) => published.lock().allowed_addresses = addresses,
+            Self::AllowAddresses(addresses) => published.lock().peer_policy.allow_only(addresses),
             Self::Publish(report) => report.publish(published),
             Self::Log(level, text) => log::log!(level, "{text}"),
         }

@@ -1,10 +1,10 @@
 //! What a server tells the others about its data directory.
 
-use crate::recovery::EpochSummary;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use zabkeeper_core::types::{Epoch, Incarnation, NodeId, Txid};
 use zabkeeper_core::zab::{JournalState, Membership, Status};
+use zabkeeper_runtime_mio::recovery::parts::EpochSummary;
 use zabkeeper_tree::store::{ImportedLifetime, Store};
 
 /// How a directory relates to the `myid` and the lines with which its node starts. Of equally new

@@ -3,26 +3,27 @@
 //!
 //! `reconciler` decides without I/O while the node runs. `reconciler_thread` performs its actions.
 
-pub(super) mod advice;
-pub(super) mod effect;
-pub(super) mod inventory;
-pub(super) mod native_ports;
-pub(super) mod newer_data;
-pub(super) mod old_directory;
-pub(super) mod planner;
-pub(super) mod poller;
-pub(super) mod readiness;
+pub(crate) mod advice;
+mod change;
+pub(crate) mod effect;
+pub(crate) mod inventory;
+pub(crate) mod native_ports;
+pub(crate) mod newer_data;
+pub(crate) mod old_directory;
+pub(crate) mod planner;
+pub(crate) mod poller;
+pub(crate) mod readiness;
 mod reconciler;
-pub(super) mod reconciler_thread;
-pub(super) mod record;
-pub(super) mod reloader;
-pub(super) mod report;
-pub(super) mod standing;
-pub(super) mod stored;
-pub(super) mod survey;
+pub(crate) mod reconciler_thread;
+pub(crate) mod record;
+pub(crate) mod reloader;
+pub(crate) mod report;
+pub(crate) mod standing;
+pub(crate) mod stored;
+pub(crate) mod survey;
 mod target;
-pub(super) mod trusted_hosts;
-pub(super) mod verdict;
+pub(crate) mod trusted_hosts;
+pub(crate) mod verdict;
 
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;

@@ -4,10 +4,10 @@
 use super::record::Record;
 use super::report::{Lines, ServerLine, ServerList};
 use super::stored::{self, NATIVE_PORTS_FILE};
-use crate::storage::OpenError;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use zabkeeper_core::zab::Membership;
+use zabkeeper_runtime_mio::storage::OpenError;
 
 /// The native ports that an ensemble uses.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

@@ -5,9 +5,9 @@ use super::poller::PollResults;
 use super::report::{Report, ServerLine, ServerList};
 use super::survey::{Answer, Survey};
 use super::verdict::lists_server;
-use crate::engine::published::RequiredLog;
-use crate::recovery::{EpochSummary, RestorePoint};
+use crate::published::RequiredLog;
 use zabkeeper_core::types::{NodeId, Txid};
+use zabkeeper_runtime_mio::recovery::parts::{EpochSummary, RestorePoint};
 
 /// Another listed server that has data.
 pub(crate) struct ListedLog<'a> {

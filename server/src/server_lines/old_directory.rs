@@ -4,11 +4,12 @@
 //! subdirectory. While that has its temporary name, the next start continues the move.
 
 use super::stored::NATIVE_PORTS_FILE;
-use crate::engine::join::remove_id_files;
-use crate::storage::{self, DirLock, OpenError};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 use std::{fs, io};
+use zabkeeper_runtime_mio::parts::remove_id_files;
+use zabkeeper_runtime_mio::storage;
+use zabkeeper_runtime_mio::storage::{DirLock, OpenError};
 
 const TEMPORARY_DIR: &str = "replacing";
 const FINAL_PREFIX: &str = "replaced-";

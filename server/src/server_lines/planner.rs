@@ -1,8 +1,9 @@
 //! Decides how the members follow the lines `server.N`. Each step is an ordinary change through
 //! the log, so an outdated answer can cause a needless step, but never a lost write.
 
+use super::change::{CancelReason, Change, ChangeKind, MemberLabel};
 use super::record::{Names, Record};
-use super::report::{ServerLine, server_name};
+use super::report::ServerLine;
 use super::survey::{Answer, Survey};
 use super::target::{assign_names, find_target};
 use std::collections::BTreeMap;
@@ -43,15 +44,6 @@ pub fn is_planner_active(members: &Membership) -> bool {
     };
     members.changes().status.as_ref().is_some_and(|it| is_planned_change(it.id))
         || members.members().values().any(is_promoted)
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Change {
-    pub(super) request: AdminRequest,
-    /// What the change does, for the log.
-    pub(super) text: String,
-    /// How long the change must be due before it is made, if a missing answer is part of its reason.
-    pub(super) delay: Duration,
 }
 
 /// The members, the lines, and the servers' answers, as a leader sees them.
@@ -107,7 +99,7 @@ impl<'a> Planner<'a> {
         let planned = changes.running().filter(|running| is_planned_change(running.id));
         let urgent = match planned.zip(Record::read(self.members)) {
             Some((_, recorded)) if recorded.lines == self.record.lines => None,
-            Some((running, _)) => Some(cancel(running, "the lines server.N have changed")),
+            Some((running, _)) => Some(cancel(running, CancelReason::LinesChanged)),
             None => self.update_record(),
         };
         if let Some(change) = urgent {
@@ -149,12 +141,8 @@ impl<'a> Planner<'a> {
         self.names.get(&node).is_some_and(|id| self.record.pending.contains(id))
     }
 
-    /// Such as `n4 (server.2)`.
-    pub(super) fn label(&self, node: NodeId) -> String {
-        match self.names.get(&node) {
-            Some(id) => format!("{node} ({})", server_name(*id)),
-            None => node.to_string(),
-        }
+    pub(super) fn label(&self, node: NodeId) -> MemberLabel {
+        MemberLabel { node, server_id: self.names.get(&node).copied() }
     }
 
     /// True if the node has the data, and follows the leader.
@@ -180,7 +168,7 @@ impl<'a> Planner<'a> {
             && voters().filter(may_have_files).count() > voters().count() / 2
     }
 
-    fn change(&self, text: String, steps: Vec<ChangeStep>) -> Option<Change> {
+    fn change(&self, kind: ChangeKind, steps: Vec<ChangeStep>) -> Option<Change> {
         // The digest covers the recent changes, so the id differs from theirs.
         let digest = self.members.list_digest().get() & u64::from(u32::MAX);
         let prefix = match steps.last()? {
@@ -189,11 +177,11 @@ impl<'a> Planner<'a> {
         };
         let (id, base) = (ChangeId::new(prefix << 32 | digest), self.members.version());
         let request = AdminRequest::Change(ChangeRequest { id, base, steps });
-        Some(Change { request, text, delay: Duration::ZERO })
+        Some(Change { kind, request, delay: Duration::ZERO })
     }
 
-    fn labels(&self, nodes: &[NodeId]) -> String {
-        nodes.iter().map(|node| self.label(*node)).collect::<Vec<_>>().join(" and ")
+    fn labels(&self, nodes: &[NodeId]) -> Vec<MemberLabel> {
+        nodes.iter().map(|node| self.label(*node)).collect()
     }
 
     /// Changed lines are recorded before any member follows them. Otherwise, nothing would show
@@ -203,12 +191,12 @@ impl<'a> Planner<'a> {
         if self.record.lines.is_empty() || is_replacing {
             return None;
         }
-        let text = match Record::read(self.members) {
-            Some(old) if old.lines != self.record.lines => "recording the majority's new lines",
-            _ => "recording which members match the lines",
+        let kind = match Record::read(self.members) {
+            Some(old) if old.lines != self.record.lines => ChangeKind::RecordNewLines,
+            _ => ChangeKind::RecordMatchingMembers,
         };
         let steps = self.record.write(self.members, &self.names, &[], &[]);
-        self.change(format!("{text} server.N"), steps)
+        self.change(kind, steps)
     }
 
     /// A change that waits blocks all others. A silent server may only be slow, so the change waits
@@ -218,11 +206,11 @@ impl<'a> Planner<'a> {
         let awaited = awaited.filter_map(|node| Some((*node, self.members.members().get(node)?)));
         let absent: Vec<_> = awaited.filter(|(node, member)| !self.runs(*node, member)).collect();
         if absent.iter().any(|(_, member)| self.survey.is_displaced(member)) {
-            Some(cancel(running, "it waits for a server that now has another directory"))
+            Some(cancel(running, CancelReason::ServerDisplaced))
         } else if running.added.is_none() && self.replace_member(MemberKind::Voter).is_some() {
-            Some(cancel(running, "a voter must be replaced first"))
+            Some(cancel(running, CancelReason::VoterMustBeReplaced))
         } else if !absent.is_empty() && self.changes_of_roles().iter().any(Option::is_some) {
-            let change = cancel(running, "it waits for a silent server, and another change is due");
+            let change = cancel(running, CancelReason::ServerSilent);
             Some(Change { delay: SILENT_SERVER_DELAY, ..change })
         } else {
             None
@@ -260,7 +248,7 @@ impl<'a> Planner<'a> {
         for (node, (_, addresses)) in moves {
             steps.push(ChangeStep::SetAddresses { node, addresses });
         }
-        self.change(format!("setting the addresses of {}", self.labels(&nodes)), steps)
+        self.change(ChangeKind::SetAddresses(self.labels(&nodes)), steps)
     }
 
     /// The member that has the quorum address of this line.
@@ -301,7 +289,7 @@ impl<'a> Planner<'a> {
             let addresses = self.record.with_name(&addresses, self.names.get(&node).copied());
             let mut steps = self.removal(&[node]);
             steps.push(ChangeStep::Add { directory: server.status.incarnation, addresses, kind });
-            self.change(format!("replacing {}, whose server has no data", self.label(node)), steps)
+            self.change(ChangeKind::Replace(self.label(node)), steps)
         })
     }
 
@@ -326,7 +314,9 @@ impl<'a> Planner<'a> {
 
     fn remove_learners(&self) -> Option<Change> {
         let nodes = self.pending_members(MemberKind::Learner, None);
-        self.change(format!("removing {}", self.labels(&nodes)), self.removal(&nodes))
+        let removed = self.labels(&nodes);
+        let kind = ChangeKind::SetRoles { promoted: Vec::new(), demoted: Vec::new(), removed };
+        self.change(kind, self.removal(&nodes))
     }
 
     /// New voters begin as learners, so that no change runs while they receive the data.
@@ -359,8 +349,7 @@ impl<'a> Planner<'a> {
         }
         let mut steps = record.write(self.members, &self.names, &ids, &[]);
         steps.extend(additions);
-        let names: Vec<_> = ids.into_iter().map(server_name).collect();
-        self.change(format!("adding {}", names.join(" and ")), steps)
+        self.change(ChangeKind::Add(ids), steps)
     }
 
     /// The running voters must be a majority of all that the lines ask for, including those that
@@ -385,16 +374,14 @@ impl<'a> Planner<'a> {
         let mut steps = self.removal(&removed);
         steps.extend(set_roles(&promoted, TargetRole::Voter));
         steps.extend(set_roles(&demoted, TargetRole::Learner));
-        let parts = [("promoting", promoted), ("demoting", demoted), ("removing", removed)];
-        let parts = parts.iter().filter(|(_, nodes)| !nodes.is_empty());
-        let parts: Vec<_> = parts.map(|(verb, it)| format!("{verb} {}", self.labels(it))).collect();
-        self.change(parts.join(", and "), steps)
+        let [promoted, demoted, removed] = [promoted, demoted, removed].map(|it| self.labels(&it));
+        self.change(ChangeKind::SetRoles { promoted, demoted, removed }, steps)
     }
 }
 
-fn cancel(running: &ChangeRecord, reason: &str) -> Change {
-    let text = format!("cancelling change {}, because {reason}", running.id.get());
-    Change { request: AdminRequest::Cancel(running.id), text, delay: Duration::ZERO }
+fn cancel(running: &ChangeRecord, reason: CancelReason) -> Change {
+    let kind = ChangeKind::Cancel(running.id, reason);
+    Change { kind, request: AdminRequest::Cancel(running.id), delay: Duration::ZERO }
 }
 
 fn set_roles(nodes: &[NodeId], role: TargetRole) -> impl Iterator<Item = ChangeStep> {

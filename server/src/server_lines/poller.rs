@@ -3,10 +3,6 @@
 
 use super::report::{Peer, Peers, Report, ServerLine, ServerList, Stage};
 use super::survey::{Answer, Survey};
-use crate::build_info::describe_outdated_release;
-use crate::engine::join::listener::{PING, PONG};
-use crate::net::{Connector, exchange_with_peer, resolve_with_timeout};
-use crate::tls::is_refused_as_unlisted;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -14,10 +10,15 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 use zabkeeper_client::parts::{BlockingConn, is_misconfiguration};
+use zabkeeper_client::parts::{Connector, resolve_with_timeout};
 use zabkeeper_core::zab::{Probe, ProbeReply};
 use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
 use zabkeeper_proto::frame::{Frame, Kind};
 use zabkeeper_proto::{decode_status_details, probe};
+use zabkeeper_runtime_mio::build_info::describe_outdated_release;
+use zabkeeper_runtime_mio::parts::exchange_with_peer;
+use zabkeeper_runtime_mio::parts::{PING, PONG};
+use zabkeeper_runtime_mio::tls::parts::is_refused_as_unlisted;
 use zabkeeper_tree::api::{Op, OperatorRequest, RequestResult, Response};
 
 /// Clients wait during a takeover, which needs several rounds.

@@ -8,20 +8,20 @@ use super::record::Record;
 use super::reloader::Reloader;
 use super::report::ServerList;
 use super::trusted_hosts::{EnsembleHosts, trust_lines};
-use crate::admin_client::AdminClient;
-use crate::config::request_hosts::HostPattern;
-use crate::engine::exit_reason::ExitReason;
-use crate::engine::handle::EngineRequest;
-use crate::engine::published::Readiness;
-use crate::engine::start_error::StartError;
-use crate::server::handle::{Handle, LoopRequest};
-use crate::storage::OpenError;
-use crate::tls::{HostSource, node_connector};
+use crate::handle::{Handle, LoopRequest};
+use crate::published::Readiness;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use zabkeeper_core::zab::HaltReason;
+use zabkeeper_runtime_mio::admin_client::AdminClient;
+use zabkeeper_runtime_mio::config::parts::HostPattern;
+use zabkeeper_runtime_mio::embedded::ExitReason;
+use zabkeeper_runtime_mio::embedded::StartError;
+use zabkeeper_runtime_mio::parts::EngineRequest;
+use zabkeeper_runtime_mio::storage::OpenError;
+use zabkeeper_runtime_mio::tls::parts::{HostSource, node_connector};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -121,7 +121,7 @@ impl Driver {
             let hosts = servers.others().filter_map(|(_, line)| line.host.as_deref());
             hosts.filter_map(HostPattern::parse).collect()
         };
-        if let Some(filter) = &self.handle.engine.shared.host_filter {
+        if let Some(filter) = &self.handle.engine.host_filter() {
             filter.replace(&hosts(&old), &hosts(servers));
         }
         self.reconciler.on_reloaded();

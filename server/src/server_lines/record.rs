@@ -4,11 +4,11 @@
 //! they change atomically with the members, and need no feature level.
 
 use super::report::{Lines, ServerLine, ServerList, server_name};
-use crate::config::ServerConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use zabkeeper_core::types::{Incarnation, NodeId};
 use zabkeeper_core::zab::{Addresses, ChangeStep, Member, Membership, TargetRole};
+use zabkeeper_runtime_mio::config::ServerConfig;
 
 /// One member has `line.N` for all lines, because a command may remove the member of a line.
 const LINE_PREFIX: &str = "line.";

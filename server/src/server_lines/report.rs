@@ -1,13 +1,13 @@
 //! What the nodes that run from one `zoo.cfg` tell each other. It travels as JSON in their status.
 
 use super::inventory::{Inventory, LogSummary};
-use crate::engine::published::Published;
-use crate::recovery::RestorePoint;
+use crate::published::Published;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{Addresses, Member, MemberKind};
+use zabkeeper_runtime_mio::recovery::parts::RestorePoint;
 
 /// Keeps the status small if many lines differ.
 const MAX_WARNINGS: usize = 16;
@@ -299,13 +299,14 @@ impl Report {
         report.warnings.truncate(MAX_WARNINGS);
         report.origin.clone_from(&published.lock().origin);
         report.awaits_majority = published.awaits_majority();
-        report.has_moved = published.lock().allowed_addresses.is_some();
+        report.has_moved = published.lock().peer_policy.is_restricted();
         // Numbers and texts can always be serialised.
         let json = serde_json::to_string(&report).unwrap_or_default();
         let mut state = published.lock();
         state.report = json;
         state.server_id = Some(self.servers.own_id);
-        state.lists_other_voters = self.servers.other_voters().next().is_some();
+        // The lines decide between two ensembles, and stop neither for good.
+        state.peer_policy.set_ignores_other_ensembles(self.servers.other_voters().next().is_some());
         state.warning_count = self.warnings.len();
     }
 }

@@ -1,10 +1,11 @@
 //! The small files in which a takeover survives a crash. They lie in the data directory.
 
-use crate::storage::{self, OpenError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::path::Path;
 use std::{fs, io};
+use zabkeeper_runtime_mio::storage;
+use zabkeeper_runtime_mio::storage::OpenError;
 
 /// The host that the other servers have in place of `0.0.0.0`.
 pub(crate) const HOST_FILE: &str = "takeover-host";

@@ -1,9 +1,11 @@
 //! Finds the lines on which the voters agree, and the member that belongs to each line.
 
 use super::record::Names;
+use super::record::Record;
 use super::report::{Lines, ServerLine, ServerList};
 use super::survey::Survey;
 use std::collections::BTreeSet;
+use zabkeeper_core::zab::Status;
 use zabkeeper_core::zab::{Member, Membership};
 
 type NamingRule<'a> = &'a dyn Fn(&Member) -> Option<u32>;
@@ -79,4 +81,9 @@ pub(super) fn assign_names(members: &Membership, lines: &Lines, survey: &Survey)
         }
     }
     names
+}
+
+pub(super) fn has_unrecorded_lines(servers: &ServerList, status: &Status) -> bool {
+    let record = Record::read(&status.membership);
+    record.is_some_and(|record| !differing_lines(servers, &record.lines, |_| true).is_empty())
 }

@@ -7,10 +7,11 @@
 use super::record::Record;
 use super::report::ServerList;
 use super::survey::Survey;
-use crate::tls::{HostSource, NodeTls};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use zabkeeper_core::zab::{ChangeStage, Membership, Status};
+use zabkeeper_runtime_mio::tls::NodeTls;
+use zabkeeper_runtime_mio::tls::parts::HostSource;
 
 /// A removed node exits only when a majority has confirmed its removal, for which it needs new
 /// connections. The time is limited, because its certificate must not depend on its cooperation.

@@ -1,15 +1,15 @@
 //! The fields of a server's configuration file for the admin port.
 
 use super::anonymous::AnonymousAccess;
-use super::error::{ConfigError, ConfigErrorKind};
-use super::file::{parse_root, read_config, resolve_path_field};
-use super::json::{JsonValue, ObjectFields};
-use super::tls::take_tls;
-use crate::text;
-use crate::tls::TlsConfig;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use zabkeeper_runtime_mio::config::parts::take_tls;
+use zabkeeper_runtime_mio::config::parts::{JsonValue, ObjectFields};
+use zabkeeper_runtime_mio::config::parts::{parse_root, read_config, resolve_path_field};
+use zabkeeper_runtime_mio::config::{ConfigError, ConfigErrorKind};
+use zabkeeper_runtime_mio::text;
+use zabkeeper_runtime_mio::tls::TlsConfig;
 
 /// A longer token would not fit into the head of a request.
 const MAX_TOKEN_BYTES: u64 = 16 << 10;

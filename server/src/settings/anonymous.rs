@@ -1,7 +1,7 @@
 //! What a caller without a certificate or token may do.
 
-use super::error::ConfigError;
-use super::json::ObjectFields;
+use zabkeeper_runtime_mio::config::ConfigError;
+use zabkeeper_runtime_mio::config::parts::ObjectFields;
 
 pub(super) const ANONYMOUS_ACCESS_FIELD: &str = "AnonymousAccess";
 

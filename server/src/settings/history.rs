@@ -1,14 +1,12 @@
 //! The field `History` of a server's configuration file.
 
-use super::error::ConfigError;
-use super::file::{parse_root, read_config, resolve_path_field};
-use super::json::ObjectFields;
-use super::server::ParsedNode;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-/// The name of the history directory in `DataDir`.
-pub const DEFAULT_HISTORY_DIR: &str = "history";
+use zabkeeper_runtime_mio::config::ConfigError;
+use zabkeeper_runtime_mio::config::parts::ObjectFields;
+use zabkeeper_runtime_mio::config::parts::ParsedNode;
+use zabkeeper_runtime_mio::config::parts::{parse_root, read_config, resolve_path_field};
+use zabkeeper_runtime_mio::storage::DEFAULT_HISTORY_DIR;
 
 const DEFAULT_HOURS: u64 = 24;
 const MAX_HOURS: u64 = 10 * 365 * 24;

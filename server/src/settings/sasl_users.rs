@@ -1,9 +1,9 @@
 //! The file that `ZooKeeper.SaslUsersFile` or `ZooKeeper.JaasFile` names.
 
-use crate::text::utf8_reader;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::PathBuf;
+use zabkeeper_runtime_mio::text::utf8_reader;
 use zabkeeper_zookeeper::SaslUsers;
 use zabkeeper_zookeeper::jaas::ServerLogin;
 

@@ -2,13 +2,16 @@
 //! unless the operator's own settings say otherwise.
 
 use super::anonymous::{ANONYMOUS_ACCESS_FIELD, AnonymousAccess};
-use super::error::ConfigError;
-use super::file::{parse_json, parse_patched_root, parse_root, read_config};
-use super::json::JsonValue;
-use super::options::{ConfigOverrides, ServerOptions};
-use super::request_hosts::take_request_hosts;
+use super::server::{Settings, SettingsOverrides};
 use super::zookeeper::ZooKeeperConfig;
 use std::path::Path;
+use zabkeeper_runtime_mio::config::ConfigError;
+use zabkeeper_runtime_mio::config::ServerOptions;
+use zabkeeper_runtime_mio::config::parts::JsonValue;
+use zabkeeper_runtime_mio::config::parts::take_request_hosts;
+use zabkeeper_runtime_mio::config::parts::{
+    parse_json, parse_patched_root, parse_root, read_config,
+};
 
 /// A `zoo.cfg` as JSON, with the facts for which JSON has no field.
 #[doc(hidden)]
@@ -27,35 +30,34 @@ pub struct TranslatedConfig<'a> {
 }
 
 impl TranslatedConfig<'_> {
-    /// Like [`ServerOptions::load_with_overrides`].
-    pub fn load(&self, overrides: &ConfigOverrides) -> Result<ServerOptions, ConfigError> {
+    /// Like [`Settings::load_with_overrides`].
+    pub fn load(&self, overrides: &SettingsOverrides) -> Result<Settings, ConfigError> {
         let path = self.settings.unwrap_or(self.source);
         let file = path.display().to_string();
-        let settings = self.settings.map_or_else(|| Ok("{}".to_owned()), read_config)?;
-        let root = parse_patched_root(&file, self.json, &settings)?;
+        let operators = self.settings.map_or_else(|| Ok("{}".to_owned()), read_config)?;
+        let root = parse_patched_root(&file, self.json, &operators)?;
         let limits = root.clone().take("Limits");
         let max_clients = limits.as_ref().and_then(|limits| limits.field("Clients"));
-        let mut options = ServerOptions::load_fields(root, path, overrides)?;
+        let mut node = ServerOptions::load_fields(root, path, &overrides.of_node())?;
+        let operators = parse_json(&file, &operators)?;
+        // A reload removes the host of a line once, so each line must add it only once.
+        if operators.field("RequestHosts").is_some() {
+            let mut translated = parse_root(&file, self.json)?;
+            node.add_request_hosts(take_request_hosts(&mut translated)?.unwrap_or_default());
+        }
+        let mut options = Settings::read(node, overrides)?;
         options.is_translated = true;
         options.derives_max_clients = matches!(max_clients, None | Some(JsonValue::Null));
-        let settings = parse_json(&file, &settings)?;
-        // A reload removes the host of a line once, so each line must add it only once.
-        if let Some(hosts) = &mut options.request_hosts
-            && settings.field("RequestHosts").is_some()
-        {
-            let mut translated = parse_root(&file, self.json)?;
-            hosts.extend(take_request_hosts(&mut translated)?.unwrap_or_default());
-        }
-        self.restrict_anonymous_callers(&mut options, settings.field(ANONYMOUS_ACCESS_FIELD));
+        self.restrict_anonymous_callers(&mut options, operators.field(ANONYMOUS_ACCESS_FIELD));
         if let Some(zookeeper) = &mut options.zookeeper {
-            let addr = settings.field("ZooKeeper").and_then(|json| json.field("AdminServerAddr"));
+            let addr = operators.field("ZooKeeper").and_then(|json| json.field("AdminServerAddr"));
             zookeeper.is_admin_server_requested = self.requests_admin_server || addr.is_some();
         }
         Ok(options)
     }
 
     /// `setting` is the field `AnonymousAccess` of the operator's file.
-    fn restrict_anonymous_callers(&self, options: &mut ServerOptions, setting: Option<&JsonValue>) {
+    fn restrict_anonymous_callers(&self, options: &mut Settings, setting: Option<&JsonValue>) {
         if options.anonymous_access == AnonymousAccess::Closed
             || !self.has_quorum_security
             || setting.is_some()
@@ -78,7 +80,7 @@ mod tests {
     use AnonymousAccess::{Closed, Keys, Open};
 
     /// `fields` are further fields of the translation, each with a comma behind it.
-    fn load(fields: &str, has_quorum_security: bool, settings: &str) -> ServerOptions {
+    fn load(fields: &str, has_quorum_security: bool, settings: &str) -> Settings {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("settings.json");
         std::fs::write(&file, format!("{{{settings}}}")).unwrap();
@@ -94,10 +96,10 @@ mod tests {
             has_quorum_security,
             requests_admin_server: false,
         };
-        config.load(&ConfigOverrides::default()).unwrap()
+        config.load(&SettingsOverrides::default()).unwrap()
     }
 
-    fn access(options: &ServerOptions) -> AnonymousAccess {
+    fn access(options: &Settings) -> AnonymousAccess {
         let admin = options.admin().unwrap();
         assert_eq!(admin.allows_anonymous_keys, options.anonymous_access != Closed);
         options.anonymous_access

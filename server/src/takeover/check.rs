@@ -1,39 +1,44 @@
 //! Tries the ports that a takeover needs, while ZooKeeper still runs.
 
 use super::decision::{compare_servers, find_newest};
-use crate::config::ServerOptions;
-use crate::engine::join::listener::JoinListener;
-use crate::engine::sockets::Sockets;
-use crate::engine::start_error::StartError;
-use crate::server::server_lines::poller::{MIN_POLL_INTERVAL, Poller};
-use crate::server::server_lines::report::{Peers, Report, ServerList, Stage, StoredData};
-use crate::tls::node_connector;
+use crate::server_lines::poller::{MIN_POLL_INTERVAL, Poller};
+use crate::server_lines::report::{Peers, Report, ServerList, Stage, StoredData};
+use crate::settings::Settings;
+use crate::standby::WaitingFrontend;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+use zabkeeper_runtime_mio::embedded::StartError;
+use zabkeeper_runtime_mio::parts::BoundNode;
+use zabkeeper_runtime_mio::parts::JoinListener;
+use zabkeeper_runtime_mio::parts::Sockets;
+use zabkeeper_runtime_mio::tls::parts::node_connector;
 
 /// Waits up to `timeout` for the same call on the other servers, and returns the obstacles. `data`
 /// is `None` if this server's files are unusable.
 pub fn check_servers(
-    options: &ServerOptions,
+    settings: &Settings,
     servers: &ServerList,
     data: Option<StoredData>,
     timeout: Duration,
 ) -> Result<Vec<String>, StartError> {
-    let sockets = Sockets::bind_beside_zookeeper(options)?;
-    let mut poller = Poller::for_lines(node_connector(sockets.tls.as_ref()), servers);
+    // ZooKeeper has the port for messages, and the one for its clients.
+    let sockets = Sockets::bind_without_message_port(settings.options())?;
+    let (bound, frontend) =
+        (BoundNode::new(sockets, settings.options())?, WaitingFrontend::default());
+    let mut poller = Poller::for_lines(node_connector(bound.tls()), servers);
     let started_at = Instant::now();
     // The best result for each server, because its check may end before this one.
     let mut peers = Peers::new();
     // The servers with which the handshake has failed, and why. A later silence must not hide that.
     let mut refusals = BTreeMap::new();
-    let listener = JoinListener::without_identity(&sockets, options.node())?;
+    let listener = frontend.add_to(JoinListener::without_identity(&bound, settings.node())?)?;
     listener.serve_during(|| {
         while started_at.elapsed() < timeout {
             let has_reached_all = servers
                 .others()
                 .all(|(id, _)| peers.get(&id).is_some_and(|it| it.failures.is_empty()));
             let stage = Stage::Checking { data, has_reached_all };
-            Report::new(servers, stage).publish(&sockets.published);
+            Report::new(servers, stage).publish(&frontend.published);
             let latest = poller.results.peers(servers);
             let mut stages = latest.values().filter_map(|it| Some(it.report.as_ref()?.stage));
             let is_needed = |stage| matches!(stage, Stage::Checking { has_reached_all: false, .. });

@@ -2,7 +2,7 @@
 //! outdated, and involve no I/O.
 
 use super::room;
-use crate::server::server_lines::report::{
+use crate::server_lines::report::{
     Ballot, DataSize, Offer, Peer, Peers, Position, ServerList, Stage, StoredData,
 };
 use std::collections::BTreeMap;

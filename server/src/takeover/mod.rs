@@ -5,24 +5,24 @@
 //! runs, `server_lines` lets the members follow the lines `server.N`.
 
 mod check;
-pub(super) mod decision;
-pub(super) mod own_host;
+pub(crate) mod decision;
+pub(crate) mod own_host;
 mod ports;
 mod promise;
 mod room;
 mod start;
-pub(super) mod startup;
+pub(crate) mod startup;
 
-pub use super::server_lines::advice::ServerPaths;
-pub use super::server_lines::native_ports::NativePorts;
-pub use super::server_lines::old_directory::set_aside;
-pub use super::server_lines::planner::{
+pub use crate::server_lines::advice::ServerPaths;
+pub use crate::server_lines::native_ports::NativePorts;
+pub use crate::server_lines::old_directory::set_aside;
+pub use crate::server_lines::planner::{
     is_planned_change, is_planned_role_change, is_planner_active,
 };
-pub use super::server_lines::reconciler_thread::ReconcilerThread;
-pub use super::server_lines::record::founder_config;
-pub use super::server_lines::reloader::Reloader;
-pub use super::server_lines::report::{
+pub use crate::server_lines::reconciler_thread::ReconcilerThread;
+pub use crate::server_lines::record::founder_config;
+pub use crate::server_lines::reloader::Reloader;
+pub use crate::server_lines::report::{
     DataSize, Position, ServerLine, ServerList, StoredData, origin_in,
 };
 pub use check::check_servers;

@@ -1,9 +1,9 @@
 //! Finds the host under which the others reach a server that has `0.0.0.0` in its own line.
 
-use crate::config::ServerConfig;
-use crate::server::server_lines::inventory::Standing;
-use crate::server::server_lines::report::{Peers, ServerLine, ServerList};
-use crate::server::server_lines::standing::StoredMember;
+use crate::server_lines::inventory::Standing;
+use crate::server_lines::report::{Peers, ServerLine, ServerList};
+use crate::server_lines::standing::StoredMember;
+use zabkeeper_runtime_mio::config::ServerConfig;
 
 /// The quorum port and the election port.
 type Ports = [u16; 2];

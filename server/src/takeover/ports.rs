@@ -1,16 +1,18 @@
 //! Finds out which native ports an ensemble uses, for a node that has not stored them yet.
 
-use crate::config::ServerOptions;
-use crate::engine::start_error::StartError;
-use crate::server::server_lines::advice::ServerPaths;
-use crate::server::server_lines::native_ports::NativePorts;
-use crate::server::server_lines::poller::{MIN_POLL_INTERVAL, Poller};
-use crate::server::server_lines::record::Record;
-use crate::server::server_lines::report::ServerList;
-use crate::server::server_lines::stored::NATIVE_PORTS_FILE;
-use crate::storage::{self, OfflineDir, OpenError};
-use crate::tls::{TlsConfig, node_connector};
+use crate::server_lines::advice::ServerPaths;
+use crate::server_lines::native_ports::NativePorts;
+use crate::server_lines::poller::{MIN_POLL_INTERVAL, Poller};
+use crate::server_lines::record::Record;
+use crate::server_lines::report::ServerList;
+use crate::server_lines::stored::NATIVE_PORTS_FILE;
+use crate::settings::Settings;
 use std::time::{Duration, Instant};
+use zabkeeper_runtime_mio::embedded::StartError;
+use zabkeeper_runtime_mio::storage;
+use zabkeeper_runtime_mio::storage::{OfflineDir, OpenError};
+use zabkeeper_runtime_mio::tls::TlsConfig;
+use zabkeeper_runtime_mio::tls::parts::node_connector;
 
 /// No port is open during this time, so a silent server must not prolong it.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
@@ -18,7 +20,7 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Call this before any port is bound. Returns true if the ensemble uses other ports than those in
 /// `servers`. The configuration must then be read again.
 pub fn learn_native_ports(
-    options: &ServerOptions,
+    settings: &Settings,
     servers: &ServerList,
     paths: &ServerPaths,
 ) -> Result<bool, StartError> {
@@ -28,7 +30,7 @@ pub fn learn_native_ports(
     }
     // No other server knows the port of one that has run alone, and a neighbour may have the same.
     if NativePorts::read(dir, paths.first_request_port).is_single_server() {
-        ask_members(options, servers, paths.first_request_port).write(dir)?;
+        ask_members(settings, servers, paths.first_request_port).write(dir)?;
         return Ok(true);
     }
     if dir.join(NATIVE_PORTS_FILE).exists() {
@@ -37,7 +39,7 @@ pub fn learn_native_ports(
     let ports = if storage::has_node_data(dir) {
         read_from_log(paths)
     } else {
-        ask_members(options, servers, paths.first_request_port)
+        ask_members(settings, servers, paths.first_request_port)
     };
     let differs = servers.lines.iter().any(|(id, line)| {
         match ports.port_of(*id, line.host.as_deref(), line.quorum_port) {
@@ -68,9 +70,9 @@ fn read_from_log(paths: &ServerPaths) -> NativePorts {
     }
 }
 
-fn ask_members(options: &ServerOptions, servers: &ServerList, first_port: u16) -> NativePorts {
+fn ask_members(settings: &Settings, servers: &ServerList, first_port: u16) -> NativePorts {
     // The start reports it if the certificates cannot be read.
-    let Ok(tls) = options.tls().map(TlsConfig::open).transpose() else {
+    let Ok(tls) = settings.tls().map(TlsConfig::open).transpose() else {
         return NativePorts::new(first_port, []);
     };
     let mut poller = Poller::new(node_connector(tls.as_ref()));

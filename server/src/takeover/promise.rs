@@ -1,9 +1,9 @@
 //! Reads the promise that a voter stores just before it creates its fence.
 
-use crate::engine::start_error::StartError;
-use crate::server::server_lines::report::Ballot;
-use crate::server::server_lines::stored;
+use crate::server_lines::report::Ballot;
+use crate::server_lines::stored;
 use std::path::Path;
+use zabkeeper_runtime_mio::embedded::StartError;
 
 /// True if the node in `dir` is about to form an ensemble for which no voter has data. The promise
 /// counts only once the fence exists, so the node can still refuse.

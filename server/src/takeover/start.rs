@@ -3,31 +3,37 @@
 use super::own_host::OwnHost;
 use super::room;
 use super::startup::{Action, DataDir, Startup};
-use crate::config::{ServerConfig, ServerOptions};
-use crate::engine::address_change;
-use crate::engine::join::listener::JoinListener;
-use crate::engine::join::{Admission, JoiningNode};
-use crate::engine::published::Published;
-use crate::engine::sockets::Sockets;
-use crate::engine::start_error::StartError;
-use crate::recovery::{RESTORE_POINT_FILE, StoppedNode};
-use crate::server::server_lines::advice::ServerPaths;
-use crate::server::server_lines::inventory::{Inventory, LastWrite, LogSummary, Usage};
-use crate::server::server_lines::old_directory;
-use crate::server::server_lines::poller::{MIN_POLL_INTERVAL, Poller};
-use crate::server::server_lines::record::config_with_members;
-use crate::server::server_lines::report::{DataSize, ServerList, StoredData};
-use crate::server::server_lines::standing::StoredMember;
-use crate::server::server_lines::stored::{self, UNCONFIRMED_FILE, VOTERS_FILE};
-use crate::server::server_lines::trusted_hosts::{trust_lines, trust_members};
-use crate::storage::{self, OfflineDir, OpenError};
-use crate::tls::{NodeTls, node_connector};
+use crate::bound_server::BoundServer;
+use crate::published::Published;
+use crate::server_lines::advice::ServerPaths;
+use crate::server_lines::inventory::{Inventory, LastWrite, LogSummary, Usage};
+use crate::server_lines::old_directory;
+use crate::server_lines::poller::{MIN_POLL_INTERVAL, Poller};
+use crate::server_lines::record::config_with_members;
+use crate::server_lines::report::{DataSize, ServerList, StoredData};
+use crate::server_lines::standing::StoredMember;
+use crate::server_lines::stored;
+use crate::server_lines::stored::{UNCONFIRMED_FILE, VOTERS_FILE};
+use crate::server_lines::trusted_hosts::{trust_lines, trust_members};
+use crate::settings::Settings;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 use zabkeeper_core::types::{ChangeId, VersionRange};
 use zabkeeper_core::zab::{Addresses, Member, Membership};
+use zabkeeper_runtime_mio::config::ServerConfig;
+use zabkeeper_runtime_mio::embedded::StartError;
+use zabkeeper_runtime_mio::parts::JoinListener;
+use zabkeeper_runtime_mio::parts::PeerPolicy;
+use zabkeeper_runtime_mio::parts::read_addresses;
+use zabkeeper_runtime_mio::parts::{Admission, JoiningNode};
+use zabkeeper_runtime_mio::recovery::StoppedNode;
+use zabkeeper_runtime_mio::recovery::parts::RESTORE_POINT_FILE;
+use zabkeeper_runtime_mio::storage;
+use zabkeeper_runtime_mio::storage::{OfflineDir, OpenError};
+use zabkeeper_runtime_mio::tls::NodeTls;
+use zabkeeper_runtime_mio::tls::parts::node_connector;
 use zabkeeper_tree::store::Store;
 
 /// A node that waits for a long time asks less often, but at least at this interval.
@@ -56,30 +62,31 @@ pub trait ZooKeeperFiles {
     fn ensure_fence(&self) -> Result<(), StartError>;
 }
 
-/// Returns when the node may run with its data or has been added, and ZooKeeper is fenced. The bound `sockets`
-/// show that ZooKeeper has stopped. `on_wait` is called before the node waits for others.
+/// Returns when the node may run with its data or has been added, and ZooKeeper is fenced. The bound
+/// ports show that ZooKeeper has stopped. `on_wait` is called before the node waits for others.
 pub fn prepare(
-    options: &mut ServerOptions,
-    mut sockets: Sockets,
+    settings: &mut Settings,
+    BoundServer { node: mut bound, frontend }: BoundServer,
     servers: &mut ServerList,
     files: &mut dyn ZooKeeperFiles,
     paths: &ServerPaths,
     on_wait: impl Fn(),
-) -> Result<Sockets, StartError> {
-    sockets.published.lock().origin = Some(paths.origin.clone());
-    let page_cache = storage::drop_cached_files(&options.node().data_dir);
-    sockets.published.lock().page_cache = page_cache;
-    let dir = read_data_dir(&options.node().data_dir, servers, files)?;
-    let endpoints = options.join_endpoints().to_vec();
+) -> Result<BoundServer, StartError> {
+    frontend.published.lock().origin = Some(paths.origin.clone());
+    frontend.published.lock().peer_policy = PeerPolicy::for_zoo_cfg();
+    let page_cache = storage::drop_cached_files(&settings.node().data_dir);
+    frontend.published.lock().page_cache = page_cache;
+    let dir = read_data_dir(&settings.node().data_dir, servers, files)?;
+    let endpoints = settings.options().join_endpoints().to_vec();
     let mut driver = Driver {
         startup: Startup::new(servers.clone(), paths.clone(), dir),
-        storage_engine: options.storage_engine(),
-        config: options.node_mut(),
+        storage_engine: settings.options().storage_engine(),
+        config: settings.node_mut(),
         files,
         on_wait: &on_wait,
-        poller: Poller::for_lines(node_connector(sockets.tls.as_ref()), servers),
-        published: sockets.published.clone(),
-        tls: sockets.tls.clone(),
+        poller: Poller::for_lines(node_connector(bound.tls()), servers),
+        published: frontend.published.clone(),
+        tls: bound.tls().cloned(),
         admission: None,
         change_id: ChangeId::new(rand::random::<u64>() >> 16),
         started_at: Instant::now(),
@@ -88,26 +95,27 @@ pub fn prepare(
     driver.poller.tests_ports = false;
     let mut action = driver.run(None)?;
     if matches!(action, Action::Listen) {
-        let listener = JoinListener::without_identity(&sockets, driver.config)?;
+        let listener = frontend.add_to(JoinListener::without_identity(&bound, driver.config)?)?;
         action = listener.serve_during(|| driver.run(None))?;
     }
     if matches!(action, Action::ListenWithIdentity) {
-        let mut node = JoiningNode::with_sockets(driver.config.clone(), sockets, endpoints)?;
+        let mut node = JoiningNode::new(driver.config.clone(), bound, endpoints)?;
         driver.startup.inputs.identity = Some(node.identity_status());
-        let result = node.listener()?.serve_during(|| driver.run(Some(&mut node)));
+        let result =
+            frontend.add_to(node.listener()?)?.serve_during(|| driver.run(Some(&mut node)));
         node.unlocked(|config| Ok(discard_conversion(&config.data_dir)?))?;
-        (*driver.config, sockets) = match (result?, driver.admission.take()) {
-            (Action::Join, Some(admission)) => node.wait_with(|_| Ok(admission))?,
-            _ => (node.config, node.sockets),
+        (*driver.config, bound) = match (result?, driver.admission.take()) {
+            (Action::Join, Some(admission)) => node.admit(admission)?,
+            _ => node.into_parts(),
         };
     }
     while !matches!(driver.run(None)?, Action::Start) {}
     let result;
     (*servers, result) = driver.startup.finish(driver.config.membership.clone());
-    trust_lines(sockets.tls.as_ref(), servers);
-    trust_members(sockets.tls.as_ref(), result.first_members.as_deref());
-    sockets.published.lock().startup = result;
-    Ok(sockets)
+    trust_lines(bound.tls(), servers);
+    trust_members(bound.tls(), result.first_members.as_deref());
+    frontend.published.lock().startup = result;
+    Ok(BoundServer { node: bound, frontend })
 }
 
 struct Driver<'a> {
@@ -198,8 +206,7 @@ impl Driver<'_> {
         // The leader, which must ask this node before it adds it, may be missing from its lines.
         trust_members(self.tls.as_ref(), survey.memberships().map(Arc::as_ref));
         self.admission = survey.memberships().find_map(|members| node?.find_admission(members));
-        self.startup.inputs.admitted_to =
-            self.admission.as_ref().and_then(|admission| admission.members.cluster());
+        self.startup.inputs.admitted_to = self.admission.as_ref().and_then(Admission::cluster);
         if self.startup.inputs.scanned.is_some() {
             self.startup.inputs.room = room::measure(self.config, self.storage_engine);
         }
@@ -258,7 +265,7 @@ fn read_member(dir: &Path) -> Result<Option<StoredMember>, OpenError> {
         ),
         members,
         first_members: offline.initial_membership.clone(),
-        last_addr: address_change::read_addresses(dir)
+        last_addr: read_addresses(dir)
             .map(|addresses| addresses.get(Addresses::MESSAGE).to_owned()),
         is_unconfirmed: dir.join(UNCONFIRMED_FILE).exists(),
     };

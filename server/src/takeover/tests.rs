@@ -1,10 +1,10 @@
 //! Single decisions of a takeover.
 
-use crate::server::server_lines::report::{
+use crate::server_lines::report::{
     Ballot, DataSize, Offer, Peer, Position, Report, ServerLine, ServerList, Stage, StoredData,
 };
-use crate::server::server_lines::tests::lines;
-use crate::server::takeover::decision::{Action, Takeover, compare_servers, find_newest};
+use crate::server_lines::tests::lines;
+use crate::takeover::decision::{Action, Takeover, compare_servers, find_newest};
 use std::assert_matches;
 
 fn servers(own_id: u32, count: u32) -> ServerList {

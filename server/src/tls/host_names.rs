@@ -1,12 +1,12 @@
 //! The hosts that a certificate names, read as ZooKeeper reads them.
 
-use super::names::quote;
-use super::server_hosts::normalize_host;
 use rustls::pki_types::CertificateDer;
 use std::fmt;
 use std::net::IpAddr;
 use x509_parser::parse_x509_certificate;
 use zabkeeper_client::parts::tls::CertificateInfo;
+use zabkeeper_runtime_mio::tls::parts::normalize_host;
+use zabkeeper_runtime_mio::tls::parts::quote;
 
 /// All values have the form of [`normalize_host`].
 #[derive(Debug)]

@@ -1,13 +1,13 @@
 //! Trusted CAs and individually trusted certificates, as in a Java trust store.
 
-use super::issuers::{Issuers, TrustedCa, ca_names};
-use super::lifetime::Deadline;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, DistinguishedName, Error, RootCertStore};
 use std::collections::HashMap;
 use std::time::Duration;
 use x509_parser::parse_x509_certificate;
 use zabkeeper_client::parts::tls::CertificateInfo;
+use zabkeeper_runtime_mio::tls::parts::Deadline;
+use zabkeeper_runtime_mio::tls::parts::{Issuers, TrustedCa, ca_names};
 
 pub(super) const CA_FIELD: &str = "ZooKeeper.Tls.Ca";
 

@@ -1,50 +1,53 @@
 //! One version of the stores of `ssl.quorum.*`, and the checks of the node's own certificate.
 
-use super::error::{TlsError, describe_refusal};
 use super::holder::CertificateHolder;
 use super::host_names::HostNames;
 use super::key_store::StoreContents;
-use super::lifetime::{Deadline, Lifetime};
 use super::own_trust::OwnTrust;
 use super::quorum_settings::{KEY_STORE, QuorumSettings, TRUST_STORE};
 use super::quorum_trust::{QuorumTrust, with_remedy_for_stores};
-use super::server_hosts::{ServerHosts, normalize_host};
-use super::verifiers::check_supported;
 use rustls::pki_types::UnixTime;
 use rustls::sign::CertifiedKey;
+use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use zabkeeper_client::parts::tls::CertificateInfo;
+use zabkeeper_runtime_mio::tls::TlsConfig;
+use zabkeeper_runtime_mio::tls::TlsError;
+use zabkeeper_runtime_mio::tls::parts::check_supported;
+use zabkeeper_runtime_mio::tls::parts::describe_refusal;
+use zabkeeper_runtime_mio::tls::parts::{
+    CredentialSource, NodeIdentity, NodeTrust, SourceFiles, SourceSettings,
+};
+use zabkeeper_runtime_mio::tls::parts::{Deadline, Lifetime};
+use zabkeeper_runtime_mio::tls::parts::{ServerHosts, normalize_host};
+use zabkeeper_zookeeper::zoo_cfg::ZooConfig;
+
+/// Uses `ssl.quorum.*` for the server with this number. `None` unless the file has `sslQuorum=true`,
+/// and names both stores.
+pub fn quorum_tls_config(config: &ZooConfig, server_id: u32) -> Option<TlsConfig> {
+    QuorumSettings::from_zoo_cfg(config, server_id).map(TlsConfig::from_source)
+}
 
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct QuorumStores {
+struct QuorumStores {
+    settings: QuorumSettings,
     key_store: StoreContents,
     trust_store: StoreContents,
 }
 
-/// The checked contents of the stores.
-pub(super) struct QuorumIdentity {
-    pub(super) key: CertifiedKey,
-    pub(super) trust: QuorumTrust,
-    pub(super) lifetime: Lifetime,
+impl CredentialSource for QuorumSettings {
+    fn read(&self) -> Result<Arc<dyn SourceFiles>, TlsError> {
+        let (key_store, trust_store) = (self.key_store.read()?, self.trust_store.read()?);
+        Ok(Arc::new(QuorumStores { settings: self.clone(), key_store, trust_store }))
+    }
 }
 
-impl QuorumStores {
-    pub(super) fn read(settings: &QuorumSettings) -> Result<Self, TlsError> {
-        Ok(Self {
-            key_store: settings.key_store.read()?,
-            trust_store: settings.trust_store.read()?,
-        })
-    }
-
-    /// Fails if the other nodes would refuse this one, as far as its own files show. `previous` is
-    /// the trust that the result replaces.
-    pub(super) fn decode(
-        &self,
-        settings: &QuorumSettings,
-        previous: Option<&QuorumTrust>,
-    ) -> Result<QuorumIdentity, TlsError> {
+impl SourceFiles for QuorumStores {
+    fn decode(&self, previous: Option<&dyn NodeTrust>) -> Result<NodeIdentity, TlsError> {
+        let previous = previous.and_then(|trust| (trust as &dyn Any).downcast_ref::<QuorumTrust>());
+        let settings = &self.settings;
         let now = UnixTime::now();
         let CertificateHolder { key, certificate: own_certificate, info: holder, .. } =
             CertificateHolder::find(self.key_store.key_and_chain()?)
@@ -94,7 +97,9 @@ impl QuorumStores {
             return Err(key_store_error(settings, problem));
         }
         check_host(settings, &trust, previous)?;
-        Ok(QuorumIdentity { key, trust, lifetime })
+        let names = trust.own_names.to_list();
+        let settings = SourceSettings { key: KEY_STORE.location, trust: TRUST_STORE.location };
+        Ok(NodeIdentity { key, trust: Box::new(trust), lifetime, names, settings })
     }
 }
 

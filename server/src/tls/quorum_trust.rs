@@ -3,16 +3,17 @@
 //! The trust store often accepts ZooKeeper's clients too. So it makes nobody a user or an admin,
 //! whatever names a certificate has.
 
-use super::error::{refuse_certificate, refuse_unlisted};
 use super::host_names::HostNames;
-use super::lifetime::Deadline;
 use super::own_trust::{OwnTrust, check_validity};
 use super::quorum_settings::{KEY_STORE, TRUST_STORE};
-use super::server_hosts::ServerHosts;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::{CertificateError, Error};
+use rustls::{CertificateError, DistinguishedName, Error};
 use std::sync::Arc;
 use zabkeeper_client::parts::tls::CertificateInfo;
+use zabkeeper_runtime_mio::tls::parts::Deadline;
+use zabkeeper_runtime_mio::tls::parts::NodeTrust;
+use zabkeeper_runtime_mio::tls::parts::ServerHosts;
+use zabkeeper_runtime_mio::tls::parts::{refuse_certificate, refuse_unlisted};
 
 #[derive(Debug)]
 pub(super) struct QuorumTrust {
@@ -31,12 +32,8 @@ pub(super) struct QuorumTrust {
     pub(super) server_hosts: Option<Arc<ServerHosts>>,
 }
 
-impl QuorumTrust {
-    pub(super) fn verify_node(
-        &self,
-        chain: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<(), Error> {
+impl NodeTrust for QuorumTrust {
+    fn verify_node(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<(), Error> {
         self.verify_node_ignoring_ca_dates(chain, now)?;
         // The end of the nodes' own CA must not break up the ensemble. Java does not check it.
         if chain.first() != Some(&self.own_certificate) && self.own_ca.is_valid(now.as_secs()) {
@@ -45,7 +42,7 @@ impl QuorumTrust {
         Ok(())
     }
 
-    pub(super) fn verify_node_ignoring_ca_dates(
+    fn verify_node_ignoring_ca_dates(
         &self,
         chain: &[CertificateDer<'_>],
         now: UnixTime,
@@ -70,6 +67,20 @@ impl QuorumTrust {
         Ok(())
     }
 
+    fn ca_names(&self) -> &[DistinguishedName] {
+        &self.store.ca_names
+    }
+
+    fn have_valid_cas_changed(&self, before: UnixTime, now: UnixTime) -> bool {
+        self.store.have_valid_cas_changed(before, now)
+    }
+
+    fn server_hosts(&self) -> Option<&Arc<ServerHosts>> {
+        self.server_hosts.as_ref()
+    }
+}
+
+impl QuorumTrust {
     pub(super) fn names_a_server(&self, names: &HostNames) -> bool {
         let Some(server_hosts) = &self.server_hosts else { return true };
         server_hosts.all().iter().any(|host| names.covers(host))

@@ -11,8 +11,8 @@ use std::io::{Read, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use zabkeeper_core::types::{Micros, ReadLevel, Revision};
-use zabkeeper_runtime_mio::server::{Server, Sockets};
 use zabkeeper_runtime_mio::storage::lock_holder_pid;
+use zabkeeper_server::{Server, Sockets};
 use zabkeeper_tree::api::{
     Command, MIN_SESSION_MILLIS, Op, Path, Query, Refusal, RequestResult, Response, Secret,
     SessionCommand,

@@ -17,7 +17,7 @@ use zabkeeper_core::zab::{Member, Membership, Rejection, RoleStatus};
 use zabkeeper_proto::{Datagram, encode_datagram};
 use zabkeeper_runtime_mio::config::ServerConfig;
 use zabkeeper_runtime_mio::metrics::{Counter, Timer};
-use zabkeeper_runtime_mio::server::{Handle, Server, Sockets, StartError};
+use zabkeeper_server::{Handle, Server, Sockets, StartError};
 use zabkeeper_tree::api::{Refusal, RequestResult, Response};
 
 #[test]

@@ -6,6 +6,7 @@ mod ensemble;
 mod example;
 mod options;
 mod support;
+mod tls;
 mod zookeeper;
 mod zookeeper_client;
 mod zookeeper_load;

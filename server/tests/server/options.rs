@@ -7,9 +7,11 @@ use crate::support::{
 use crate::zookeeper_client::send_word;
 use std::fs;
 use std::path::Path;
-use zabkeeper_runtime_mio::config::{ServerOptions, ZooKeeperConfig};
-use zabkeeper_runtime_mio::server::{Server, Sockets};
+use zabkeeper_runtime_mio::config::ServerOptions;
 use zabkeeper_runtime_mio::storage::StorageEngine;
+use zabkeeper_server::Settings;
+use zabkeeper_server::settings::ZooKeeperConfig;
+use zabkeeper_server::{Server, Sockets};
 
 #[test]
 fn learner_joins_the_configured_ensemble() {
@@ -26,8 +28,9 @@ fn learner_joins_the_configured_ensemble() {
         "DataDir": ensemble.dir.path().join("learner"),
     });
     let options = ServerOptions::parse("learner.json", &file.to_string()).unwrap();
-    let options = options.with_zookeeper(ZooKeeperConfig::new("127.0.0.1:0"));
-    let learner = Server::start_with_options(options.with_learner(true)).unwrap();
+    let settings = Settings::from(options.with_learner(true))
+        .with_zookeeper(ZooKeeperConfig::new("127.0.0.1:0"));
+    let learner = Server::start_with_options(settings).unwrap();
     assert_eq!(value_of(learner.handle().execute(get_op("k"), STEP_TIMEOUT)).unwrap(), b"v");
     let summary = send_word(learner.handle().zookeeper_addr().unwrap(), "srvr");
     assert!(summary.contains("\nMode: observer\n"), "{summary}");
@@ -42,7 +45,8 @@ fn with_storage_engine_moves_the_state_to_that_engine() {
         let sockets = Sockets::loopback().unwrap();
         let membership = membership_of(&[addrs_of(&sockets)]);
         let options = ServerOptions::from(node_config(&dir, 1, &membership, &sockets));
-        let server = Server::start_bound(options.with_storage_engine(engine), sockets).unwrap();
+        let server =
+            Server::start_bound(options.with_storage_engine(engine).into(), sockets).unwrap();
         eventually("the node serves", || is_serving(&server));
         server
     };

@@ -13,8 +13,10 @@ use zabkeeper_core::types::{Micros, NodeId, ReadLevel, Revision, Txid};
 use zabkeeper_core::zab::{Member, Membership, RoleStatus, Timeouts};
 use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
 use zabkeeper_proto::frame;
-use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions, ZooKeeperConfig};
-use zabkeeper_runtime_mio::server::{Server, Sockets};
+use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions};
+use zabkeeper_server::Settings;
+use zabkeeper_server::settings::ZooKeeperConfig;
+use zabkeeper_server::{Server, Sockets};
 use zabkeeper_tree::api::{Command, Op, Path, Query, RequestResult, Response};
 
 /// Time limit for every step of a test. It is long enough for a slow machine.
@@ -37,9 +39,9 @@ pub(crate) struct TestEnsemble {
 impl TestEnsemble {
     /// Starts `count` nodes. `configure` can change the configuration of each node.
     pub(crate) fn start(count: u32, configure: impl Fn(&mut ServerConfig)) -> Self {
-        Self::start_with_options(count, |mut config| {
+        Self::start_with_settings(count, |mut config| {
             configure(&mut config);
-            config.into()
+            ServerOptions::from(config).into()
         })
     }
 
@@ -48,10 +50,10 @@ impl TestEnsemble {
         count: u32,
         configure: impl Fn(&mut ServerConfig, &mut ZooKeeperConfig),
     ) -> Self {
-        let ensemble = Self::start_with_options(count, |mut config| {
+        let ensemble = Self::start_with_settings(count, |mut config| {
             let mut zookeeper = ZooKeeperConfig::new("127.0.0.1:0");
             configure(&mut config, &mut zookeeper);
-            ServerOptions::from(config).with_zookeeper(zookeeper)
+            Settings::from(ServerOptions::from(config)).with_zookeeper(zookeeper)
         });
         for server in &ensemble.servers {
             // A new ensemble gets its feature level with its first log entry.
@@ -61,7 +63,7 @@ impl TestEnsemble {
         ensemble
     }
 
-    fn start_with_options(count: u32, to_options: impl Fn(ServerConfig) -> ServerOptions) -> Self {
+    fn start_with_settings(count: u32, to_settings: impl Fn(ServerConfig) -> Settings) -> Self {
         // `RUST_LOG=debug` shows the logs of the nodes.
         let _ = env_logger::builder().is_test(true).try_init();
         let dir = tempfile::tempdir().unwrap();
@@ -70,8 +72,8 @@ impl TestEnsemble {
         let membership = membership_of(&addrs);
         let mut servers = Vec::new();
         for (id, sockets) in (1..).zip(sockets) {
-            let options = to_options(node_config(&dir, id, &membership, &sockets));
-            servers.push(Server::start_bound(options, sockets).unwrap());
+            let settings = to_settings(node_config(&dir, id, &membership, &sockets));
+            servers.push(Server::start_bound(settings, sockets).unwrap());
         }
         Self { servers, addrs, membership, dir }
     }

@@ -8,10 +8,13 @@ use crate::zookeeper_client::{ZkClient, create_request, send_word, set_request};
 use std::assert_matches;
 use std::io::Write;
 use std::net::TcpListener;
+use zabkeeper_client::{ClientOptions, WatchStream};
 use zabkeeper_core::types::Revision;
-use zabkeeper_runtime_mio::client::{ClientOptions, WatchStream};
-use zabkeeper_runtime_mio::config::{ServerOptions, Whitelist, ZooKeeperConfig};
-use zabkeeper_runtime_mio::server::{Server, Sockets};
+use zabkeeper_runtime_mio::config::ServerOptions;
+use zabkeeper_server::Settings;
+use zabkeeper_server::settings::Whitelist;
+use zabkeeper_server::settings::ZooKeeperConfig;
+use zabkeeper_server::{Server, Sockets};
 use zabkeeper_tree::api::{self, RequestResult, ZkError, ZkEventKind};
 use zabkeeper_tree::client::WatchEvent;
 use zabkeeper_zookeeper::client::{
@@ -209,7 +212,8 @@ fn unusable_port_fails_the_start_before_the_data_directory_exists() {
         let sockets = Sockets::loopback().unwrap();
         let membership = membership_of(&[addrs_of(&sockets)]);
         let options = ServerOptions::from(node_config(&dir, 1, &membership, &sockets));
-        let error = Server::start_bound(options.with_zookeeper(port), sockets).unwrap_err();
+        let error =
+            Server::start_bound(Settings::from(options).with_zookeeper(port), sockets).unwrap_err();
         assert!(error.exit_code() == exit_code && error.to_string().contains(text), "{error}");
         assert!(!dir.path().join("1").exists());
     }

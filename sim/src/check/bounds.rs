@@ -77,7 +77,7 @@ impl QueueLimits {
         let slack = max_value_bytes + limits.message_bytes as u64 + 8_192;
         let window = limits.window_bytes as u64 + slack;
         let parts = limits.window_chunks * slack;
-        let log = 4 * limits.retain_bytes.max(limits.min_checkpoint_bytes()) as u64;
+        let log = 4 * limits.retain_bytes.max(limits.checkpoint_bytes) as u64;
         // In some runs, the limits are so small that the fixed overhead of each log entry matters.
         // Raise the limit by an eighth to account for this overhead.
         let log = log + log / 8;

@@ -53,7 +53,7 @@ fn adapt(seed: u64, mut swarm: SwarmConfig) -> Plan {
     // short, so that a node that was away needs a snapshot.
     let mut rng = stream_rng(seed, RngStream::Machine);
     limits.checkpoint_entries = rng.between(20, 150) as usize;
-    limits.checkpoint_bytes = defaults.checkpoint_bytes;
+    limits.checkpoint_bytes = defaults.min_checkpoint_bytes();
     limits.retain_entries = rng.log_uniform(1, 60) as usize;
 
     let mut faults = generate_faults(&stream_rng(seed, RngStream::Faults), &swarm);

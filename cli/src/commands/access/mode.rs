@@ -9,8 +9,8 @@ use crate::output::{self, OutputFormat, print_stderr};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::io::{self, IsTerminal, Write};
-use zabkeeper_runtime_mio::client::{AccessOperations, ClientError};
-use zabkeeper_runtime_mio::cluster_status::ClusterStatus;
+use zabkeeper_client::{AccessOperations, ClientError};
+use zabkeeper_server::cluster_status::ClusterStatus;
 use zabkeeper_tree::api::{
     AccessCommand, AccessMode, AccessName, Authentication, CallerId, Explanation, Path, Permission,
 };

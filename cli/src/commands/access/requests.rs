@@ -5,8 +5,8 @@ use crate::options::ConnectOptions;
 use crate::output::{self, OutputFormat};
 use serde_json::Value;
 use std::io;
+use zabkeeper_client::{AccessOperations, Client, ClientError};
 use zabkeeper_core::types::{RefuseReason, Revision};
-use zabkeeper_runtime_mio::client::{AccessOperations, Client, ClientError};
 use zabkeeper_tree::api::{AccessCommand, AccessError, AccessName, RoleInfo, UserInfo};
 
 /// A client for requests about one subject, which its errors name.

@@ -8,7 +8,7 @@ use crate::output::{self, OutputFormat};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::io;
-use zabkeeper_runtime_mio::client::{AccessOperations, Client};
+use zabkeeper_client::{AccessOperations, Client};
 use zabkeeper_tree::api::{AccessCommand, AccessName};
 
 #[derive(Args, Debug)]

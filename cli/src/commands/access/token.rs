@@ -10,11 +10,9 @@ use serde_json::json;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use zabkeeper_client::parts::tls::{TlsFile, digest_token, format_token, generate_token};
 use zabkeeper_core::types::Revision;
-use zabkeeper_runtime_mio::certs::{CA_FILE, StagedFile, create_private_dir};
-use zabkeeper_runtime_mio::client::parts::tls::{
-    TlsFile, digest_token, format_token, generate_token,
-};
+use zabkeeper_server::certs::{CA_FILE, StagedFile, create_private_dir};
 use zabkeeper_tree::api::{AccessName, TokenDigest};
 
 /// Has a new token until the ensemble has accepted it, while clients still use the old one.
@@ -210,7 +208,7 @@ mod tests {
     use crate::exit::REFUSED;
     use crate::options::DEFAULT_TIMEOUT;
     use crate::tls_options::TlsArgs;
-    use zabkeeper_runtime_mio::client::parse_token;
+    use zabkeeper_client::parse_token;
 
     /// Returns the digest that was sent, and the error message.
     fn issue_and_fail(base: &Path, exit_code: u8) -> (TokenDigest, String) {

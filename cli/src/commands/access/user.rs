@@ -9,8 +9,8 @@ use crate::output::{self, OutputFormat};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use std::io;
+use zabkeeper_client::{AccessOperations, Client};
 use zabkeeper_core::types::Revision;
-use zabkeeper_runtime_mio::client::{AccessOperations, Client};
 use zabkeeper_tree::api::{AccessCommand, AccessName, UserInfo};
 
 const COLUMNS: [&str; 4] = ["user", "roles", "tokens", "certificate names"];

@@ -3,8 +3,8 @@
 use crate::exit::{Failure, OTHER_FAILURE};
 use std::fs;
 use std::path::Path as FilePath;
+use zabkeeper_client::{AccessOperations, Client, ClientError, Options, Tls};
 use zabkeeper_load::{LoadTls, ROOT_PATH};
-use zabkeeper_runtime_mio::client::{AccessOperations, Client, ClientError, Options, Tls};
 use zabkeeper_tree::api::{AccessError, AccessMode, AccessName, Grant, Path, Permission};
 
 /// The name of the user and of the role of `--access`.

@@ -13,12 +13,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
+use zabkeeper_client::{Client, Operations};
 use zabkeeper_core::zab::{RoleStatus, Status};
 use zabkeeper_load::{
     ConnSetup, DriverConfig, Engine, KeySpace, LoadPlan, NativeDriver, Op, OpMix, ReadMode,
     ValueContent,
 };
-use zabkeeper_runtime_mio::client::{Client, Operations};
 
 /// The number of keys, and the size of their values in bytes.
 const KEY_COUNT: u32 = 1000;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
-use zabkeeper_runtime_mio::client::Tls;
+use zabkeeper_client::Tls;
 
 /// Time limit for the first successful write.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);

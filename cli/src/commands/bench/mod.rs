@@ -23,8 +23,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use target::{BenchTarget, LoadLevel};
+use zabkeeper_client::{Client, Operations, Tls};
 use zabkeeper_load::{ErrorCounts, LoadTls, Measurement};
-use zabkeeper_runtime_mio::client::{Client, Operations, Tls};
 
 /// The rates to measure for a plot if the user gives only one rate, in percent of that rate.
 const PLOT_RATE_PERCENTAGES: [u32; 6] = [10, 25, 50, 75, 90, 100];

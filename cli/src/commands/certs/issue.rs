@@ -7,7 +7,7 @@ use crate::exit::Failure;
 use crate::output::shell_quote;
 use std::fs;
 use std::path::Path;
-use zabkeeper_runtime_mio::certs::{Authority, CA_FILE, Subject, Validity};
+use zabkeeper_server::certs::{Authority, CA_FILE, Subject, Validity};
 use zabkeeper_tree::api::AccessName;
 
 pub(super) fn init(

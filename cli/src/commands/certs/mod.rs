@@ -10,7 +10,7 @@ mod show;
 use crate::certs_dir::CertsDir;
 use crate::exit::Failure;
 use args::{CertsArgs, CertsCommand};
-use zabkeeper_runtime_mio::certs::Subject;
+use zabkeeper_server::certs::Subject;
 
 pub(crate) fn run(args: &CertsArgs) -> Result<(), Failure> {
     let base = CertsDir::new(&args.dir);

@@ -8,7 +8,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use zabkeeper_runtime_mio::certs::{
+use zabkeeper_server::certs::{
     Authority, CA_FILE, IssuedCertificate, Signer, StagedFile, Validity,
 };
 

@@ -8,11 +8,11 @@ use crate::exit::{Failure, OTHER_FAILURE, REFUSED, ignore_broken_pipe};
 use crate::options::ConnectOptions;
 use std::path::Path;
 use std::time::Duration;
+use zabkeeper_client::{Client, ClientError, Operations, Options, Tls};
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Status;
 use zabkeeper_runtime_mio::admin_client::AdminClient;
-use zabkeeper_runtime_mio::certs::{Authority, Validity};
-use zabkeeper_runtime_mio::client::{Client, ClientError, Operations, Options, Tls};
+use zabkeeper_server::certs::{Authority, Validity};
 use zabkeeper_tree::api::AccessName;
 
 /// Lifetime of the certificate with which the nodes are checked. Their clocks may be ahead.

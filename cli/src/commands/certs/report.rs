@@ -6,7 +6,7 @@ use serde_json::json;
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
-use zabkeeper_runtime_mio::certs::{Authority, Credentials, Subject};
+use zabkeeper_server::certs::{Authority, Credentials, Subject};
 
 /// Prints one line or JSON object for each result, and advice in the text format.
 #[derive(Clone, Copy)]

@@ -8,9 +8,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use zabkeeper_runtime_mio::client::parts::tls::{
-    CertificateInfo, EnsembleName, NameHolder, TlsFile,
-};
+use zabkeeper_client::parts::tls::{CertificateInfo, EnsembleName, NameHolder, TlsFile};
 
 const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 

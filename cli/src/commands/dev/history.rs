@@ -4,8 +4,8 @@
 use crate::local_ensemble::layout::NodeSpec;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
-use zabkeeper_runtime_mio::config::DEFAULT_HISTORY_DIR;
-use zabkeeper_runtime_mio::recorder::History;
+use zabkeeper_runtime_mio::storage::DEFAULT_HISTORY_DIR;
+use zabkeeper_server::recorder::History;
 
 /// A node that is short of disk space serves clients, but never begins its history.
 const RECORDING_TIMEOUT: Duration = Duration::from_secs(10);

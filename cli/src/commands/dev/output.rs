@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
-use zabkeeper_runtime_mio::certs::CA_FILE;
+use zabkeeper_server::certs::CA_FILE;
 
 /// Time limit for writing the remaining output before the process ends.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, HashSet};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::Payload;
 use zabkeeper_core::zab::{Entry, EntryBody};
-use zabkeeper_runtime_mio::backup::get_key;
-use zabkeeper_runtime_mio::recorder::{HistoryError, Replay};
+use zabkeeper_server::backup::get_key;
+use zabkeeper_server::recorder::{HistoryError, Replay};
 use zabkeeper_tree::api::{
     Acl, Command, Effect, Path, Response, UndeleteAction, ZkCommand, ZkOp, ZkResponse,
 };

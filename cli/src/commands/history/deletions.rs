@@ -12,8 +12,8 @@ use std::time::Duration;
 use std::{fmt, iter, mem};
 use zabkeeper_core::types::{EntryMeta, Revision, SessionId};
 use zabkeeper_core::zab::{Entry, EntryBody};
-use zabkeeper_runtime_mio::backup::{get_key, keys_below};
-use zabkeeper_runtime_mio::recorder::{History, HistoryError, Point, RecordedRange, Replay};
+use zabkeeper_server::backup::{get_key, keys_below};
+use zabkeeper_server::recorder::{History, HistoryError, Point, RecordedRange, Replay};
 use zabkeeper_tree::api::{Command, KeyValue, Owner, Path};
 use zabkeeper_tree::store::Store;
 

@@ -9,8 +9,8 @@ use crate::exit::Failure;
 use crate::keys::printable_path;
 use std::fmt::Display;
 use zabkeeper_core::types::Revision;
-use zabkeeper_runtime_mio::backup::BackupHeader;
-use zabkeeper_runtime_mio::recorder::{History, Point};
+use zabkeeper_server::backup::BackupHeader;
+use zabkeeper_server::recorder::{History, Point};
 use zabkeeper_tree::api::Path;
 
 pub(crate) struct LatestRun {

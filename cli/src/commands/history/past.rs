@@ -6,7 +6,7 @@ use super::source::{find_dir, not_recorded, open_history};
 use crate::exit::Failure;
 use clap::Args;
 use std::path::{Path, PathBuf};
-use zabkeeper_runtime_mio::recorder::{HistoryError, PastState, Point, Replay};
+use zabkeeper_server::recorder::{HistoryError, PastState, Point, Replay};
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct PastArgs {

@@ -4,7 +4,7 @@ use crate::duration;
 use jiff::Timestamp;
 use std::time::{Duration, UNIX_EPOCH};
 use zabkeeper_core::types::{Revision, WallTime};
-use zabkeeper_runtime_mio::recorder::Point;
+use zabkeeper_server::recorder::Point;
 
 pub(super) fn parse_point(text: &str) -> Result<Point, String> {
     let revision = match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {

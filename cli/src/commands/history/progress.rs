@@ -3,8 +3,9 @@
 use crate::output::{self, PROGRESS_INTERVAL};
 use std::sync::LazyLock;
 use std::time::Instant;
-use zabkeeper_runtime_mio::recorder::HistoryError;
-use zabkeeper_runtime_mio::server::{available_memory_bytes, used_memory_bytes};
+use zabkeeper_runtime_mio::parts::available_memory_bytes;
+use zabkeeper_runtime_mio::parts::used_memory_bytes;
+use zabkeeper_server::recorder::HistoryError;
 
 pub(super) const BYTES_BETWEEN_CHECKS: u64 = 256 << 10;
 

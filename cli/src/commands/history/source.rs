@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 use zabkeeper_core::types::EntryMeta;
-use zabkeeper_runtime_mio::recorder::{History, HistoryError, Point, RecordedRange};
+use zabkeeper_server::recorder::{History, HistoryError, Point, RecordedRange};
 
 /// A running node extends its history at least once a second.
 const MAX_RECORDER_DELAY: Duration = Duration::from_secs(3);

@@ -6,9 +6,9 @@ use crate::keys::{key_failure, not_found, printable_path};
 use crate::output::{self, OutputFormat};
 use serde_json::json;
 use std::io::{self, Write};
+use zabkeeper_client::ClientError;
 use zabkeeper_core::types::Revision;
-use zabkeeper_runtime_mio::client::ClientError;
-use zabkeeper_runtime_mio::formats::json::acl_json;
+use zabkeeper_server::formats::json::acl_json;
 use zabkeeper_tree::api::{Path, Response};
 
 /// Prints the response to a query for the ACL of `path`.

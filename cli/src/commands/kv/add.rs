@@ -10,7 +10,7 @@ use crate::output::OutputFormat;
 use clap::Args;
 use std::io::{self, Write};
 use std::time::Duration;
-use zabkeeper_runtime_mio::client::{ClientError, Operations};
+use zabkeeper_client::{ClientError, Operations};
 use zabkeeper_tree::api::CreateMode;
 
 #[derive(Args, Debug)]

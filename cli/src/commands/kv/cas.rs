@@ -13,8 +13,8 @@ use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::time::Duration;
+use zabkeeper_client::{CasResult, ClientError, Operations};
 use zabkeeper_core::types::Revision;
-use zabkeeper_runtime_mio::client::{CasResult, ClientError, Operations};
 use zabkeeper_tree::api::{ExpectedState, KeyValue, Path};
 use zabkeeper_tree::store::MAX_VALUE_BYTES;
 

@@ -6,7 +6,7 @@ use crate::keys::{key_failure, parse_path, printable_path, report_write, unknown
 use crate::options::ConnectOptions;
 use crate::output;
 use clap::Args;
-use zabkeeper_runtime_mio::client::{ClientError, Operations};
+use zabkeeper_client::{ClientError, Operations};
 use zabkeeper_tree::api::{ExpectedState, RejectReason};
 use zabkeeper_tree::store::MAX_KEYS_PER_DELETE;
 

@@ -10,10 +10,10 @@ use crate::output::{self, OutputFormat};
 use clap::Args;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
+use zabkeeper_client::{Completion, Operations, Read};
 use zabkeeper_core::types::{Micros, Revision};
-use zabkeeper_runtime_mio::backup::get_key;
-use zabkeeper_runtime_mio::client::{Completion, Operations, Read};
-use zabkeeper_runtime_mio::formats::json::read_json;
+use zabkeeper_server::backup::get_key;
+use zabkeeper_server::formats::json::read_json;
 use zabkeeper_tree::api::{KeyValue, Op, Path, Query};
 
 #[derive(Args, Debug)]

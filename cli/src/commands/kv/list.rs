@@ -11,8 +11,8 @@ use clap::Args;
 use serde_json::Value;
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
+use zabkeeper_client::{Client, ClientError, Listing, Operations};
 use zabkeeper_core::types::{ReadLevel, Revision};
-use zabkeeper_runtime_mio::client::{Client, ClientError, Listing, Operations};
 use zabkeeper_tree::api::KeyValue;
 
 #[derive(Args, Debug)]

@@ -6,7 +6,7 @@ use crate::exit::Failure;
 use crate::keys::{create_failure, parse_path, report_write, ttl_failure};
 use clap::Args;
 use std::time::Duration;
-use zabkeeper_runtime_mio::client::Operations;
+use zabkeeper_client::Operations;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\

@@ -11,7 +11,7 @@ use clap::{Args, value_parser};
 use serde_json::json;
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
-use zabkeeper_runtime_mio::formats::top::{DEFAULT_DEPTH, MAX_DEPTH};
+use zabkeeper_server::formats::top::{DEFAULT_DEPTH, MAX_DEPTH};
 use zabkeeper_tree::api::Path;
 use zabkeeper_tree::store::ElementSize;
 

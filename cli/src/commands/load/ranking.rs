@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use zabkeeper_runtime_mio::formats::top::{ClientLoad, LoadSample, OTHER, RequestCounts};
+use zabkeeper_server::formats::top::{ClientLoad, LoadSample, OTHER, RequestCounts};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Grouping {

@@ -25,7 +25,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use zabkeeper_runtime_mio::client::Lock;
+use zabkeeper_client::Lock;
 use zabkeeper_tree::api::Path;
 
 /// Maximum time that a command needs to stop after a signal. If it runs longer, it has not taken

@@ -2,7 +2,7 @@
 
 use super::guard::uptime;
 use std::time::{Duration, Instant};
-use zabkeeper_runtime_mio::client::Lock;
+use zabkeeper_client::Lock;
 
 /// Time between SIGTERM and SIGKILL if somebody has deleted the key.
 const KEY_LOSS_KILL_DELAY: Duration = Duration::from_secs(1);

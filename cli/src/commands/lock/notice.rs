@@ -3,7 +3,7 @@
 use crate::keys::printable_path;
 use crate::output;
 use std::time::{Duration, Instant};
-use zabkeeper_runtime_mio::client::BlockReason;
+use zabkeeper_client::BlockReason;
 use zabkeeper_tree::api::{KeyValue, Owner, Path};
 
 /// The message for a key that is never deleted automatically.

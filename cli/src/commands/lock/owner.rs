@@ -17,10 +17,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
-use zabkeeper_core::types::{Payload, ReadLevel};
-use zabkeeper_runtime_mio::client::{
+use zabkeeper_client::{
     BlockReason, Client, ClientError, Lock, MemberCache, Operations, Options, SessionOptions,
 };
+use zabkeeper_core::types::{Payload, ReadLevel};
 use zabkeeper_tree::api::{Owner, Path, RejectReason};
 
 /// Interval at which the command and the lock are checked.

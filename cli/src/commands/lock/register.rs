@@ -13,7 +13,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
-use zabkeeper_runtime_mio::client::{BlockReason, Lock};
+use zabkeeper_client::{BlockReason, Lock};
 
 /// The pause after a failed attempt to register a service again.
 const REGISTER_RETRY_DELAY: Duration = Duration::from_secs(5);

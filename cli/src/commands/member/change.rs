@@ -15,10 +15,8 @@ use zabkeeper_core::zab::{
     AdminRequest, ChangeOutcome, ChangeRecord, ChangeRequest, ChangeStage, Membership, Status,
 };
 use zabkeeper_runtime_mio::admin_client::{AdminClient, AdminError, ChangeIntent, explain_refusal};
-use zabkeeper_runtime_mio::cluster_status;
-use zabkeeper_runtime_mio::server::takeover::{
-    is_planned_change, is_planned_role_change, is_planner_active,
-};
+use zabkeeper_server::cluster_status;
+use zabkeeper_server::takeover::{is_planned_change, is_planned_role_change, is_planner_active};
 
 /// Interval at which the progress is reported to the user.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);

@@ -8,7 +8,7 @@ use zabkeeper_core::zab::{
     Addresses, ChangeStage, ChangeStep, FollowerStatus, Member, MemberKind, Membership, Status,
     TargetRole,
 };
-use zabkeeper_runtime_mio::cluster_status;
+use zabkeeper_server::cluster_status;
 
 fn kind_name(member: &Member) -> &'static str {
     match member.kind {

@@ -8,9 +8,9 @@ use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
 use std::cell::RefCell;
 use std::time::Duration;
+use zabkeeper_client::{Client, Listing, Operations, Options};
 use zabkeeper_core::types::ReadLevel;
-use zabkeeper_runtime_mio::client::{Client, Listing, Operations, Options};
-use zabkeeper_runtime_mio::formats::words;
+use zabkeeper_server::formats::words;
 use zabkeeper_tree::api::Path;
 
 /// Maximum number of keys that a completion offers.

@@ -22,10 +22,10 @@ use std::process::{self, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 pub(crate) use syntax::ProgramSyntax;
+use zabkeeper_client::{Client, ClientError, Listing, Operations, Options, Written};
 use zabkeeper_core::types::{Payload, ReadLevel, Revision};
-use zabkeeper_runtime_mio::client::{Client, ClientError, Listing, Operations, Options, Written};
-use zabkeeper_runtime_mio::cluster_status::ClusterStatus;
-use zabkeeper_runtime_mio::formats::words::split_words;
+use zabkeeper_server::cluster_status::ClusterStatus;
+use zabkeeper_server::formats::words::split_words;
 use zabkeeper_tree::api::Path;
 
 const PROMPT: &str = "zabkeeper> ";

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use std::path::PathBuf;
-use zabkeeper_runtime_mio::config::parse_listen_address;
+use zabkeeper_server::settings::parse_listen_address;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\

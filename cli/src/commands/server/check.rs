@@ -11,26 +11,26 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 use zabkeeper_core::zab::MAX_VOTERS;
-use zabkeeper_runtime_mio::config::{
-    AdminConfig, ClientAuth, ServerConfig, ServerOptions, TlsConfig, ZooKeeperConfig,
-};
-use zabkeeper_runtime_mio::server::takeover::has_finished_data;
-use zabkeeper_runtime_mio::server::{StartError, check_data_dir};
+use zabkeeper_runtime_mio::config::{ClientAuth, ServerConfig, TlsConfig};
 use zabkeeper_runtime_mio::storage::OpenError;
+use zabkeeper_server::settings::Settings;
+use zabkeeper_server::settings::{AdminConfig, ZooKeeperConfig};
+use zabkeeper_server::takeover::has_finished_data;
+use zabkeeper_server::{StartError, check_data_dir};
 
 /// Describes the configuration. Whatever prevents the start is an error, except for this machine's
 /// addresses and this user's access to the data directory, because the node may run elsewhere.
 pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
-    let (options, replaced) =
+    let (settings, replaced) =
         load_config(args, Duration::ZERO).map_err(|failure| failure.message)?;
-    log_security(&options, replaced.as_ref());
-    let admin = admin_config(args, &options)?;
+    log_security(&settings, replaced.as_ref());
+    let admin = admin_config(args, &settings)?;
     let Findings { mut text, mut warnings, listener_problems, data_dir } =
-        check_options(&options, admin.as_ref(), replaced.as_ref())?;
+        check_options(&settings, admin.as_ref(), replaced.as_ref())?;
     warnings.extend(listener_problems);
     let is_ok = warnings.is_empty() && data_dir.is_ok();
     let (Ok(mut state) | Err(mut state)) = data_dir;
-    let dir = &options.node().data_dir;
+    let dir = &settings.node().data_dir;
     if is_ok && replaced.is_some() && !has_finished_data(dir) {
         state = "no data yet; `zabkeeper zookeeper check` tests the takeover".to_owned();
     }
@@ -52,12 +52,12 @@ pub(crate) struct Findings {
 }
 
 pub(crate) fn check_options(
-    options: &ServerOptions,
+    settings: &Settings,
     admin: Option<&AdminConfig>,
     replaced: Option<&ReplacedServer>,
 ) -> Result<Findings, String> {
-    let config = options.node();
-    let endpoints = options.join_endpoints();
+    let config = settings.node();
+    let endpoints = settings.options().join_endpoints();
     let member = config.membership.members().get(&config.node);
     let member =
         member.ok_or_else(|| format!("{} is not among the configured members", config.node))?;
@@ -71,7 +71,7 @@ pub(crate) fn check_options(
     if let Some(ip) = config.listen_ip {
         text += &format!("listens on {ip}\n");
     }
-    if options.serves_requests_everywhere() {
+    if settings.options().serves_requests_everywhere() {
         text += "listens for requests on all addresses\n";
     }
     for (node, member) in config.membership.members() {
@@ -91,7 +91,7 @@ pub(crate) fn check_options(
         text += &format!("an ensemble of {voters} nodes: serves requests while {majority} run\n");
     }
     let mut warnings = config_warnings(config, replaced);
-    let listeners = Listener::all(options, admin);
+    let listeners = Listener::all(settings, admin);
     check_distinct(&listeners)?;
     if let Some(port) = admin {
         let changes = if port.token_file.is_some() { "with a token" } else { "not accepted" };
@@ -102,16 +102,16 @@ pub(crate) fn check_options(
             warnings.push(format!("{error}; the admin port will refuse changes and backups"));
         }
     }
-    if let Some(tls) = options.tls() {
+    if let Some(tls) = settings.tls() {
         text += &describe_tls(tls, &mut warnings)?;
     }
-    if let Some(port) = options.zookeeper() {
+    if let Some(port) = settings.zookeeper() {
         text += &describe_zookeeper_port(port).map_err(|error| error.to_string())?;
-        text += &describe_zookeeper_tls(port, options.tls(), &mut warnings)?;
+        text += &describe_zookeeper_tls(port, settings.tls(), &mut warnings)?;
     }
     let data_dir = data_dir_state(&config.data_dir);
     let takes_over = replaced.is_some() && !has_finished_data(&config.data_dir);
-    let is_running = !takes_over && check_stored_data(options, data_dir.is_ok(), &mut warnings)?;
+    let is_running = !takes_over && check_stored_data(settings, data_dir.is_ok(), &mut warnings)?;
     let listener_problems = listeners.iter().filter_map(|it| it.warning(is_running)).collect();
     Ok(Findings { text, warnings, listener_problems, data_dir })
 }
@@ -198,11 +198,11 @@ pub(super) fn config_warnings(
 
 /// Returns true if a node uses the data directory, which then cannot be read.
 fn check_stored_data(
-    options: &ServerOptions,
+    settings: &Settings,
     is_accessible: bool,
     warnings: &mut Vec<String>,
 ) -> Result<bool, String> {
-    match check_data_dir(options) {
+    match check_data_dir(settings) {
         Ok(()) => Ok(false),
         Err(StartError::Storage(OpenError::InUse { .. })) => Ok(true),
         Err(StartError::Storage(OpenError::Io { path, source, .. }))

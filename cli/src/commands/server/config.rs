@@ -7,18 +7,20 @@ use crate::exit::{Failure, OTHER_FAILURE};
 use crate::output::escape_controls;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use zabkeeper_runtime_mio::client::endpoint_list;
-use zabkeeper_runtime_mio::config::{AdminConfig, ConfigOverrides, ServerOptions, TlsConfig};
+use zabkeeper_client::endpoint_list;
+use zabkeeper_runtime_mio::config::TlsConfig;
+use zabkeeper_server::settings::AdminConfig;
+use zabkeeper_server::settings::{Settings, SettingsOverrides};
 
 pub(crate) const ACLS_ARE_OFF: &str = "ACLs are off because of skipACL=yes or ZooKeeper.SkipAcl: every \
                                        client of the ZooKeeper port may read and change every znode";
 
 /// Logs the settings of security that a look at the configuration file may not reveal.
-pub(super) fn log_security(options: &ServerOptions, replaced: Option<&ReplacedServer>) {
+pub(super) fn log_security(settings: &Settings, replaced: Option<&ReplacedServer>) {
     if let Some(server) = replaced {
         log::info!("Java's flags: {}", escape_controls(&server.flag_sources));
     }
-    if options.zookeeper().is_some_and(|port| port.skips_acls()) {
+    if settings.zookeeper().is_some_and(|port| port.skips_acls()) {
         log::warn!("{ACLS_ARE_OFF}");
     }
 }
@@ -28,10 +30,10 @@ pub(super) fn log_security(options: &ServerOptions, replaced: Option<&ReplacedSe
 pub(super) fn load_config(
     args: &ServerArgs,
     timeout: Duration,
-) -> Result<(ServerOptions, Option<ReplacedServer>), Failure> {
+) -> Result<(Settings, Option<ReplacedServer>), Failure> {
     let dir = args.data_dir.as_deref();
     if let Some(file) = &args.config {
-        let mut overrides = ConfigOverrides::default();
+        let mut overrides = SettingsOverrides::default();
         overrides.data_dir.clone_from(&args.data_dir);
         overrides.admin_addr.clone_from(&args.admin_addr);
         overrides.zookeeper_addr.clone_from(&args.zookeeper_addr);
@@ -48,11 +50,11 @@ pub(super) fn load_config(
         None => find_own_address(&endpoints, dir, timeout)
             .map_err(|text| Failure::new(OTHER_FAILURE, text))?,
     };
-    let options = config_from_flags(args, &endpoints, &address, dir).map_err(Failure::usage)?;
-    let options = options.with_learner(args.learner);
+    let settings = config_from_flags(args, &endpoints, &address, dir).map_err(Failure::usage)?;
+    let settings = settings.map_options(|options| options.with_learner(args.learner));
     match tls_dir(args) {
-        Some(dir) => Ok((with_tls_dir(options, &dir).map_err(Failure::usage)?, None)),
-        None => Ok((options, None)),
+        Some(dir) => Ok((with_tls_dir(settings, &dir).map_err(Failure::usage)?, None)),
+        None => Ok((settings, None)),
     }
 }
 
@@ -61,20 +63,20 @@ fn tls_dir(args: &ServerArgs) -> Option<PathBuf> {
     args.tls.clone().or(from_environment.map(PathBuf::from))
 }
 
-fn with_tls_dir(options: ServerOptions, dir: &Path) -> Result<ServerOptions, String> {
-    if options.has_plain_zookeeper_port() {
+fn with_tls_dir(settings: Settings, dir: &Path) -> Result<Settings, String> {
+    if settings.has_plain_zookeeper_port() {
         return Err("--zookeeper-addr opens a port without TLS, which --tls and ZABKEEPER_TLS \
                     exclude; use --zookeeper-tls-addr, or a configuration file with the Tls.Mode \
                     require-internode"
             .to_owned());
     }
     if dir.join("node.crt").exists() {
-        return Ok(options.with_tls(TlsConfig::from_dir(dir)));
+        return Ok(settings.with_tls(TlsConfig::from_dir(dir)));
     }
     // Kubernetes mounts a certificate with these names.
     if dir.join("tls.crt").exists() {
         let [ca, cert, key] = ["ca.crt", "tls.crt", "tls.key"].map(|name| dir.join(name));
-        return Ok(options.with_tls(TlsConfig::new(ca, cert, key)));
+        return Ok(settings.with_tls(TlsConfig::new(ca, cert, key)));
     }
     Err(format!(
         "{} (--tls or ZABKEEPER_TLS) has no node.crt; a node needs a directory from `zabkeeper \
@@ -89,7 +91,7 @@ fn config_from_flags(
     endpoints: &[String],
     address: &str,
     dir: &Path,
-) -> Result<ServerOptions, String> {
+) -> Result<Settings, String> {
     let (host, port) = address.rsplit_once(':').ok_or("--address is HOST:PORT")?;
     let port: u16 = port.parse().map_err(|_| "--address is HOST:PORT")?;
     let port_below = |count| port.checked_sub(count).filter(|port| *port > 0);
@@ -107,18 +109,18 @@ fn config_from_flags(
         "ZooKeeperAddr": args.zookeeper_addr,
         "ZooKeeper": args.zookeeper_tls_addr.as_ref().map(|it| serde_json::json!({"Tls": {"Addr": it}})),
     });
-    let mut options =
-        ServerOptions::parse("--address", &text.to_string()).map_err(|error| error.to_string())?;
-    options.node_mut().data_dir = std::path::absolute(dir).map_err(|error| error.to_string())?;
-    Ok(options)
+    let mut settings =
+        Settings::parse("--address", &text.to_string()).map_err(|error| error.to_string())?;
+    settings.node_mut().data_dir = std::path::absolute(dir).map_err(|error| error.to_string())?;
+    Ok(settings)
 }
 
 pub(super) fn admin_config(
     args: &ServerArgs,
-    options: &ServerOptions,
+    settings: &Settings,
 ) -> Result<Option<AdminConfig>, String> {
-    let server = options.node();
-    let mut config = options.admin().cloned();
+    let server = settings.node();
+    let mut config = settings.admin().cloned();
     if let Some(file) = &args.admin_token_file {
         let config = config.as_mut().ok_or("--admin-token-file needs --admin-addr or AdminAddr")?;
         config.token_file = Some(file.clone());

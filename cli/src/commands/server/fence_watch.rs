@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::Duration;
-use zabkeeper_runtime_mio::server::Handle;
+use zabkeeper_server::Handle;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

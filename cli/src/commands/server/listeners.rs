@@ -2,7 +2,8 @@
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, UdpSocket};
-use zabkeeper_runtime_mio::config::{AdminConfig, ServerOptions};
+use zabkeeper_server::settings::AdminConfig;
+use zabkeeper_server::settings::Settings;
 
 /// The ports that the ZooKeeper which the node replaces does not use meanwhile.
 const NEW_PORTS: [&str; 2] = ["RequestAddr", "AdminAddr"];
@@ -16,15 +17,15 @@ pub(super) struct Listener {
 }
 
 impl Listener {
-    pub(super) fn all(options: &ServerOptions, admin: Option<&AdminConfig>) -> Vec<Self> {
-        let config = options.node();
+    pub(super) fn all(settings: &Settings, admin: Option<&AdminConfig>) -> Vec<Self> {
+        let config = settings.node();
         let own = config.membership.members().get(&config.node);
-        let zookeeper = options.zookeeper();
+        let zookeeper = settings.zookeeper();
         let tls_addr = zookeeper.and_then(|it| it.separate_tls_addr());
         let addresses = [
             (UDP_PORT, own.map(|own| own.election_addr()), config.listen_ip),
             ("MessageAddr", own.map(|own| own.message_addr()), config.listen_ip),
-            ("RequestAddr", Some(config.request_addr.as_str()), request_listen_ip(options)),
+            ("RequestAddr", Some(config.request_addr.as_str()), request_listen_ip(settings)),
             ("AdminAddr", admin.map(|admin| admin.addr.as_str()), None),
             ("ZooKeeperAddr", zookeeper.and_then(|it| it.addr.as_deref()), None),
             ("ZooKeeper.Tls.Addr", tls_addr.map(String::as_str), None),
@@ -66,9 +67,9 @@ impl Listener {
     }
 }
 
-fn request_listen_ip(options: &ServerOptions) -> Option<IpAddr> {
-    if !options.serves_requests_everywhere() {
-        return options.node().listen_ip;
+fn request_listen_ip(settings: &Settings) -> Option<IpAddr> {
+    if !settings.options().serves_requests_everywhere() {
+        return settings.node().listen_ip;
     }
     let has_ipv6 = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
     Some(if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() })

@@ -31,11 +31,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{env, io, mem};
 use systemd::{notify, start_watchdog};
-use zabkeeper_runtime_mio::admin_port::AdminPort;
-use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions, TlsConfig};
+use zabkeeper_runtime_mio::config::{ServerConfig, TlsConfig};
 use zabkeeper_runtime_mio::exit_code::HALTED;
-use zabkeeper_runtime_mio::server::Handle;
-use zabkeeper_runtime_mio::server::takeover::learn_native_ports;
+use zabkeeper_server::Handle;
+use zabkeeper_server::admin_port::AdminPort;
+use zabkeeper_server::settings::Settings;
+use zabkeeper_server::takeover::learn_native_ports;
 
 /// Time limit for writing the remaining log lines before the process ends.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -115,35 +116,35 @@ fn run_node(
         Failure::new(OTHER_FAILURE, format_args!("cannot start the watchdog: {error}"))
     })?;
 
-    let (mut options, mut replaced) = load_config(args, BIND_TIMEOUT)?;
+    let (mut settings, mut replaced) = load_config(args, BIND_TIMEOUT)?;
     if let Some(server) = &replaced
-        && learn_native_ports(&options, &server.servers, &server.paths(&options))?
+        && learn_native_ports(&settings, &server.servers, &server.paths(&settings))?
     {
-        (options, replaced) = load_config(args, BIND_TIMEOUT)?;
+        (settings, replaced) = load_config(args, BIND_TIMEOUT)?;
     }
-    config::log_security(&options, replaced.as_ref());
-    let config = options.node();
+    config::log_security(&settings, replaced.as_ref());
+    let config = settings.node();
     for warning in check::config_warnings(config, replaced.as_ref()) {
         warn!("{}", escape_controls(&warning));
     }
     // Report bad files before any port is opened.
-    options.tls().map(TlsConfig::open).transpose().map_err(Failure::usage)?;
-    options.check_zookeeper_tls().map_err(Failure::usage)?;
-    options.zookeeper().map_or(Ok(()), |port| port.check_logins()).map_err(Failure::usage)?;
-    let admin_port = start_admin_port(args, &options, replaced.is_some())?;
+    settings.tls().map(TlsConfig::open).transpose().map_err(Failure::usage)?;
+    settings.check_zookeeper_tls().map_err(Failure::usage)?;
+    settings.zookeeper().map_or(Ok(()), |port| port.check_logins()).map_err(Failure::usage)?;
+    let admin_port = start_admin_port(args, &settings, replaced.is_some())?;
     let mut addresses = String::new();
     if let Some(port) = &admin_port {
-        let scheme = if options.tls().is_some() { "https" } else { "http" };
+        let scheme = if settings.tls().is_some() { "https" } else { "http" };
         info!("admin port: {scheme}://{}/", port.addr());
         addresses += &format!(" admin={}", port.addr());
     }
-    let paths = replaced.as_ref().map(|replaced| replaced.paths(&options));
+    let paths = replaced.as_ref().map(|replaced| replaced.paths(&settings));
     let StartedNode { server, config, zookeeper_http, reconciler, fence_breach } = match replaced {
-        Some(replaced) => start_in_place_of(replaced, options)?,
+        Some(replaced) => start_in_place_of(replaced, settings)?,
         None => {
-            let (config, zookeeper_http) = (config.clone(), start_zookeeper_http(&options, None)?);
+            let (config, zookeeper_http) = (config.clone(), start_zookeeper_http(&settings, None)?);
             StartedNode {
-                server: start_server(options)?,
+                server: start_server(settings)?,
                 config,
                 zookeeper_http,
                 reconciler: None,
@@ -212,10 +213,10 @@ fn restart(streams: &OutputStreams) -> Failure {
 /// Opens the admin port, if one is configured.
 fn start_admin_port(
     args: &ServerArgs,
-    options: &ServerOptions,
+    settings: &Settings,
     is_from_zoo_cfg: bool,
 ) -> Result<Option<AdminPort>, Failure> {
-    let config = admin_config(args, options).map_err(Failure::usage)?;
+    let config = admin_config(args, settings).map_err(Failure::usage)?;
     let Some(config) = config else { return Ok(None) };
     let mut retry = StartupRetry::new(BIND_TIMEOUT);
     loop {

@@ -4,10 +4,10 @@ use crate::config::drop_in::load_history_dir;
 use crate::exit::Failure;
 use zabkeeper_core::zab::HaltReason;
 use zabkeeper_runtime_mio::exit_code::DATA_DAMAGED;
-use zabkeeper_runtime_mio::recorder::History;
-use zabkeeper_runtime_mio::server::takeover::ServerPaths;
-use zabkeeper_runtime_mio::server::{ExitReason, StartError};
 use zabkeeper_runtime_mio::storage::{Corruption, OpenError, StorageFailure};
+use zabkeeper_server::recorder::History;
+use zabkeeper_server::takeover::ServerPaths;
+use zabkeeper_server::{ExitReason, StartError};
 
 pub(super) fn start_failure(error: &StartError, paths: &ServerPaths) -> Failure {
     let code = error.exit_code();

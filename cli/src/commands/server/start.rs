@@ -10,10 +10,12 @@ use crate::exit::{Failure, OTHER_FAILURE};
 use log::{info, warn};
 use std::io::ErrorKind;
 use std::sync::mpsc::Receiver;
-use zabkeeper_runtime_mio::admin_port::ZooKeeperHttp;
-use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions};
-use zabkeeper_runtime_mio::server::takeover::{self, ReconcilerThread};
-use zabkeeper_runtime_mio::server::{JoiningNode, Server, Sockets, StartError};
+use zabkeeper_runtime_mio::config::ServerConfig;
+use zabkeeper_server::admin_port::ZooKeeperHttp;
+use zabkeeper_server::settings::Settings;
+use zabkeeper_server::takeover;
+use zabkeeper_server::takeover::ReconcilerThread;
+use zabkeeper_server::{BoundServer, JoiningServer, Server, StartError};
 
 impl From<StartError> for Failure {
     fn from(error: StartError) -> Self {
@@ -22,13 +24,13 @@ impl From<StartError> for Failure {
 }
 
 /// A node that joins an ensemble waits, without a time limit, until the ensemble has added it.
-pub(super) fn start_server(mut options: ServerOptions) -> Result<Server, StartError> {
-    let Some(joining) = retry_bind(|| bind_joining_node(&options))? else {
-        let sockets = bind(&options)?;
-        return Server::start_bound(options, sockets);
+pub(super) fn start_server(mut settings: Settings) -> Result<Server, StartError> {
+    let Some(joining) = retry_bind(|| JoiningServer::bind(&settings))? else {
+        let bound = bind(&settings)?;
+        return Server::start_from(settings, bound);
     };
     let address = joining.request_addr();
-    if options.is_learner() {
+    if settings.options().is_learner() {
         info!("asking the ensemble to add this node as a learner")
     } else {
         info!(
@@ -37,10 +39,9 @@ pub(super) fn start_server(mut options: ServerOptions) -> Result<Server, StartEr
         )
     }
     notify("READY=1\nSTATUS=waiting to be added to the ensemble");
-    let (config, sockets) = joining.wait()?;
-    info!("added to the ensemble as {}", config.node);
-    *options.node_mut() = config;
-    Server::start_bound(options, sockets)
+    let bound = joining.wait(&mut settings)?;
+    info!("added to the ensemble as {}", settings.node().node);
+    Server::start_from(settings, bound)
 }
 
 pub(super) struct StartedNode {
@@ -60,18 +61,18 @@ pub(super) const SHARED_MACHINE_ADVICE: &str = "If a node of another ensemble ru
 
 pub(super) fn start_in_place_of(
     mut replaced: ReplacedServer,
-    mut options: ServerOptions,
+    mut settings: Settings,
 ) -> Result<StartedNode, Failure> {
-    let sockets = bind(&options).map_err(|failure| match &failure {
+    let bound = bind(&settings).map_err(|failure| match &failure {
         StartError::Bind { error, .. } if error.kind() == ErrorKind::AddrInUse => Failure::new(
             OTHER_FAILURE,
             format_args!("{failure}. If ZooKeeper runs, stop it first. {SHARED_MACHINE_ADVICE}"),
         ),
         _ => failure.into(),
     })?;
-    let zookeeper_http = start_zookeeper_http(&options, Some(&sockets))?;
-    let mut files = LocalFiles::of(&replaced, &options);
-    let node_dir = options.node().data_dir.clone();
+    let zookeeper_http = start_zookeeper_http(&settings, Some(&bound))?;
+    let mut files = LocalFiles::of(&replaced, &settings);
+    let node_dir = settings.node().data_dir.clone();
     let fence = files.fence();
     if !takeover::has_finished_data(&node_dir) {
         replaced.layout.check_data_dir_is_visible().map_err(Failure::usage)?;
@@ -79,52 +80,43 @@ pub(super) fn start_in_place_of(
         return Err(Failure::usage(error));
     }
     let reloader = replaced.reloader();
-    let paths = replaced.paths(&options);
+    let paths = replaced.paths(&settings);
     let on_wait = || notify("READY=1\nSTATUS=taking over from ZooKeeper");
     let servers = &mut replaced.servers;
     let to_failure = |error| start_failure(&error, &paths);
-    let sockets = takeover::prepare(&mut options, sockets, servers, &mut files, &paths, on_wait)
+    let bound = takeover::prepare(&mut settings, bound, servers, &mut files, &paths, on_wait)
         .map_err(to_failure)?;
     replaced.layout.empty_start.remove_initialize_file();
-    let config = options.node().clone();
-    let server = Server::start_bound(options, sockets).map_err(to_failure)?;
+    let config = settings.node().clone();
+    let server = Server::start_from(settings, bound).map_err(to_failure)?;
     let reconciler =
         Some(ReconcilerThread::spawn(server.handle(), replaced.servers, paths, reloader)?);
     let fence_breach = Some(fence_watch::spawn(fence, replaced.layout.data_dir, server.handle())?);
     Ok(StartedNode { server, config, zookeeper_http, reconciler, fence_breach })
 }
 
-/// `sockets` are those of a node that runs from `zoo.cfg`. Its AdminServer is optional:
+/// `bound` is a node that runs from `zoo.cfg`. Its AdminServer is optional:
 /// ZooKeeper's ensembles run without it too if another program has its port.
 pub(super) fn start_zookeeper_http(
-    options: &ServerOptions,
-    sockets: Option<&Sockets>,
+    settings: &Settings,
+    bound: Option<&BoundServer>,
 ) -> Result<Option<ZooKeeperHttp>, Failure> {
-    let Some(mut config) = options.zookeeper().cloned() else { return Ok(None) };
-    let ports = match sockets {
+    let Some(mut config) = settings.zookeeper().cloned() else { return Ok(None) };
+    let ports = match bound {
         None => ZooKeeperHttp::start(&config),
-        Some(sockets) => ZooKeeperHttp::start_in_place_of(&config, sockets).or_else(|error| {
+        Some(bound) => ZooKeeperHttp::start_in_place_of(&config, bound).or_else(|error| {
             if config.admin_server_addr.take().is_none() {
                 return Err(error);
             }
-            ZooKeeperHttp::start_in_place_of(&config, sockets)
+            ZooKeeperHttp::start_in_place_of(&config, bound)
                 .inspect(|_| warn!("{error}; the node runs without this port"))
         }),
     };
     ports.map(Some).map_err(|error| Failure::new(OTHER_FAILURE, error))
 }
 
-fn bind(options: &ServerOptions) -> Result<Sockets, StartError> {
-    retry_bind(|| Sockets::bind_for(options)?.with_options(options))
-}
-
-/// `None` if the node need not wait to be added.
-fn bind_joining_node(options: &ServerOptions) -> Result<Option<JoiningNode>, StartError> {
-    if options.join_endpoints().is_empty() {
-        return Ok(None);
-    }
-    let joining = JoiningNode::prepare_for(options)?.ok();
-    joining.map(|node| node.with_options(options)).transpose()
+fn bind(settings: &Settings) -> Result<BoundServer, StartError> {
+    retry_bind(|| BoundServer::bind(settings))
 }
 
 /// Waits up to [`BIND_TIMEOUT`] until the node can listen on its addresses.

@@ -20,8 +20,8 @@ use std::io::Read;
 use std::time::Duration;
 use writer::BatchWriter;
 use zabkeeper_core::types::Revision;
-use zabkeeper_runtime_mio::backup::BackupHeader;
-use zabkeeper_runtime_mio::recorder::Point;
+use zabkeeper_server::backup::BackupHeader;
+use zabkeeper_server::recorder::Point;
 use zabkeeper_tree::api::{Path, UNDELETE_FEATURE_LEVEL};
 use zabkeeper_tree::store::{UndeletePlan, UndeleteStep};
 

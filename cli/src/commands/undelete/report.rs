@@ -8,7 +8,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, StdoutLock, Write};
 use std::time::Instant;
-use zabkeeper_runtime_mio::backup::BackupHeader;
+use zabkeeper_server::backup::BackupHeader;
 use zabkeeper_tree::api::{Path, UndeleteAction, UndeleteKey};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

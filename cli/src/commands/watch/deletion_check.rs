@@ -6,10 +6,8 @@
 use crate::output;
 use std::thread;
 use std::time::Duration;
+use zabkeeper_client::{Client, ClientError, MemberCache, Operations, Options, WatchStream};
 use zabkeeper_core::types::ReadLevel;
-use zabkeeper_runtime_mio::client::{
-    Client, ClientError, MemberCache, Operations, Options, WatchStream,
-};
 use zabkeeper_tree::api::Path;
 use zabkeeper_tree::client::MAX_PROTECTED_KEYS;
 

@@ -16,9 +16,9 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
+use zabkeeper_client::{ClientError, MemberCache, Operations, WatchStream};
 use zabkeeper_core::types::{ClusterId, ReadLevel, Revision};
-use zabkeeper_runtime_mio::client::{ClientError, MemberCache, Operations, WatchStream};
-use zabkeeper_runtime_mio::formats::watch::{ChangeRecord, lost_json, upto_json, whole_json};
+use zabkeeper_server::formats::watch::{ChangeRecord, lost_json, upto_json, whole_json};
 use zabkeeper_tree::api::{Path, RevisionChanges, Watch, WatchScope};
 use zabkeeper_tree::client::{Position, WatchEvent};
 

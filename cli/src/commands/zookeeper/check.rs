@@ -20,9 +20,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::ConnId;
-use zabkeeper_runtime_mio::config::{ConfigOverrides, ServerOptions};
-use zabkeeper_runtime_mio::server::ClientLimits;
-use zabkeeper_runtime_mio::server::takeover::{
+use zabkeeper_server::ClientLimits;
+use zabkeeper_server::settings::{Settings, SettingsOverrides};
+use zabkeeper_server::takeover::{
     DataSize, ServerList, StoredData, ZooKeeperFiles, check_room, check_servers, has_finished_data,
 };
 use zabkeeper_tree::store::Store;
@@ -89,7 +89,7 @@ pub(super) fn run(args: &CheckArgs) -> Result<(), Failure> {
     let process = client_addr.as_deref().and_then(Process::listening_on);
     let flags = process.as_ref().map(Process::flags);
     let Translation { node, errors, takeover_errors, remarks } =
-        Translation::of(&args.file, &ConfigOverrides::default(), flags.as_ref());
+        Translation::of(&args.file, &SettingsOverrides::default(), flags.as_ref());
     let complete_flags = flags.as_ref().filter(|flags| flags.doubt().is_none());
     let (advice, remarks): (Vec<_>, Vec<_>) = remarks.iter().partition(|remark| remark.is_advice());
     let mut report = CheckReport {
@@ -118,21 +118,21 @@ pub(super) fn run(args: &CheckArgs) -> Result<(), Failure> {
             ),
         }
     }
-    if let Some((options, server)) = &node {
+    if let Some((settings, server)) = &node {
         if !is_zoo_cfg(&args.file) {
             let text = "`server --config` needs a file named *.cfg, *.conf or *.properties";
             report.obstacles.push(text.to_owned());
         }
         if let Some(process) = &process {
             report.obstacles.extend(comparison::compare_dirs(process, server));
-            report.remarks.extend(comparison::compare_ports(process, options, server));
+            report.remarks.extend(comparison::compare_ports(process, settings, server));
         }
         report.remarks.extend(comparison::unit_remarks(server));
         report.remarks.extend(comparison::temporary_dir_remark(&server.layout.data_dir));
-        if options.zookeeper().is_some_and(|port| port.skips_acls()) {
+        if settings.zookeeper().is_some_and(|port| port.skips_acls()) {
             report.remarks.push(ACLS_ARE_OFF.to_owned());
         }
-        report.check_node(options, server, args.wait);
+        report.check_node(settings, server, args.wait);
     }
     report.remarks.extend(advice.iter().map(ToString::to_string));
     report.remarks.push(OUTDATED_COPIES.to_owned());
@@ -149,34 +149,34 @@ impl CheckReport {
         }
     }
 
-    fn check_node(&mut self, options: &ServerOptions, server: &ReplacedServer, wait: Duration) {
-        match check_options(options, options.admin(), Some(server)) {
+    fn check_node(&mut self, settings: &Settings, server: &ReplacedServer, wait: Duration) {
+        match check_options(settings, settings.admin(), Some(server)) {
             Ok(findings) => {
                 self.remarks.extend(findings.warnings);
                 self.obstacles.extend(findings.listener_problems);
-                let dir = options.node().data_dir.display();
+                let dir = settings.node().data_dir.display();
                 self.obstacles
                     .extend(findings.data_dir.err().map(|state| format!("{dir} is {state}")));
             }
             Err(error) => self.obstacles.push(error),
         }
-        let listener = options.zookeeper().and_then(|port| port.tls.as_ref());
-        if let Some(Ok(certificate)) = listener.map(|listener| listener.check(options.tls())) {
+        let listener = settings.zookeeper().and_then(|port| port.tls.as_ref());
+        if let Some(Ok(certificate)) = listener.map(|listener| listener.check(settings.tls())) {
             self.obstacles.extend_from_slice(certificate.lockout_obstacles());
             self.remarks.extend_from_slice(certificate.lockout_remarks());
         }
         self.obstacles.extend(server.layout.check_data_dir_is_visible().err());
-        let srvr = self.request_srvr(options);
-        let mut files = LocalFiles::of(server, options);
-        let mut result = self.check_files(&mut files, options, server);
+        let srvr = self.request_srvr(settings);
+        let mut files = LocalFiles::of(server, settings);
+        let mut result = self.check_files(&mut files, settings, server);
         for _ in 1..MAX_READ_ATTEMPTS {
             if result.is_err() && files.check_unchanged().is_err() {
-                result = self.check_files(&mut files, options, server);
+                result = self.check_files(&mut files, settings, server);
             }
         }
         let data = result.map_err(|error| self.obstacles.push(error.to_string())).ok();
         let is_unchanged = srvr.as_ref().is_some_and(|srvr| srvr.checks_acl_of_exists)
-            || options.zookeeper().is_some_and(|port| port.skips_acls());
+            || settings.zookeeper().is_some_and(|port| port.skips_acls());
         if let Some(znodes) = self.unreadable.as_ref().filter(|_| !is_unchanged) {
             self.remarks.push(format!(
                 "not everybody may read {znodes}. As since ZooKeeper 3.8.4 and 3.9.2, exists and \
@@ -197,14 +197,14 @@ impl CheckReport {
             let text = format!("waiting up to {wait:?} for the checks on the other servers");
             output::print_stderr(format_args!("zabkeeper: {text}"));
         }
-        match check_servers(options, &server.servers, data, wait) {
+        match check_servers(settings, &server.servers, data, wait) {
             Ok(obstacles) => self.obstacles.extend(obstacles),
             Err(error) => self.obstacles.push(CheckError::Start(error).to_string()),
         }
     }
 
-    fn request_srvr(&mut self, options: &ServerOptions) -> Option<Srvr> {
-        let addr = options.zookeeper().and_then(|port| port.addr.as_deref());
+    fn request_srvr(&mut self, settings: &Settings) -> Option<Srvr> {
+        let addr = settings.zookeeper().and_then(|port| port.addr.as_deref());
         let result = addr.map_or(Err(io::Error::other("it has only a TLS port")), Srvr::request);
         let srvr = result.map_err(|error| {
             let text = "so the files were not compared with the data that it serves";
@@ -212,14 +212,14 @@ impl CheckReport {
         });
         let srvr = srvr.ok()?;
         // The node's service may get more descriptors than this command has.
-        let limit = ClientLimits::of(options).connections.max(options.node().net.clients) as u64;
+        let limit = ClientLimits::of(settings).connections.max(settings.node().net.clients) as u64;
         if srvr.connections > limit {
             self.obstacles.push(format!(
                 "ZooKeeper has {} connections, but the node accepts {limit}; raise Limits.Clients",
                 srvr.connections
             ));
         }
-        let ClientLimits { watches: limit, lacks_memory, .. } = ClientLimits::of(options);
+        let ClientLimits { watches: limit, lacks_memory, .. } = ClientLimits::of(settings);
         let remedy = if lacks_memory {
             "give it more memory"
         } else {
@@ -237,10 +237,10 @@ impl CheckReport {
     fn check_files(
         &mut self,
         files: &mut LocalFiles,
-        options: &ServerOptions,
+        settings: &Settings,
         server: &ReplacedServer,
     ) -> Result<StoredData, CheckError> {
-        let dir = &options.node().data_dir;
+        let dir = &settings.node().data_dir;
         if files.has_fence()? {
             return Err(CheckError::AlreadyTakenOver);
         }
@@ -281,8 +281,8 @@ impl CheckReport {
         self.copy_bytes = (server.servers.lines.len() > 1).then(|| snapshot_bytes(store));
         let (memory_bytes, keys) = (store.memory_bytes() as u64, store.element_count() as u64);
         let size = DataSize { disk_bytes: 0, memory_bytes, keys };
-        self.obstacles.extend(check_room(server.servers.own_id, options, size).err());
-        let needed = memory_bytes + options.node().storage.free_bytes;
+        self.obstacles.extend(check_room(server.servers.own_id, settings, size).err());
+        let needed = memory_bytes + settings.node().storage.free_bytes;
         if let Some(free) = free_bytes(dir).filter(|free| *free < needed) {
             let dir = dir.display();
             self.obstacles

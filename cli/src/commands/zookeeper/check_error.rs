@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::path::PathBuf;
-use zabkeeper_runtime_mio::server::StartError;
+use zabkeeper_server::StartError;
 
 /// An obstacle that ends a part of the check.
 #[derive(Debug)]

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{iter, thread};
-use zabkeeper_runtime_mio::config::ServerOptions;
-use zabkeeper_runtime_mio::server::takeover::StoredData;
+use zabkeeper_server::settings::Settings;
+use zabkeeper_server::takeover::StoredData;
 
 /// The kernel chooses higher ports for sockets that nobody has configured, such as that of local JMX.
 const FIRST_EPHEMERAL_PORT: u16 = 32_768;
@@ -49,11 +49,11 @@ pub(super) fn compare_dirs(process: &Process, server: &ReplacedServer) -> Vec<St
 /// A remark for each port that only one of the two systems opens.
 pub(super) fn compare_ports(
     process: &Process,
-    options: &ServerOptions,
+    settings: &Settings,
     server: &ReplacedServer,
 ) -> Vec<String> {
     let mut ports = process.listening_ports();
-    let Some(node) = options.zookeeper().filter(|_| !ports.is_empty()) else { return Vec::new() };
+    let Some(node) = settings.zookeeper().filter(|_| !ports.is_empty()) else { return Vec::new() };
     let mut remarks = Vec::new();
     if let Some(port) =
         node.admin_server_addr.as_deref().and_then(port_of).filter(|it| !ports.contains(it))
@@ -141,7 +141,7 @@ pub(super) fn temporary_dir_remark(data_dir: &Path) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_runtime_mio::server::takeover::Position;
+    use zabkeeper_server::takeover::Position;
 
     #[test]
     fn only_a_temporary_data_dir_gets_a_remark() {

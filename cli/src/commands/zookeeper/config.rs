@@ -9,8 +9,8 @@ use crate::output;
 use clap::Args;
 use std::io::{self, Write};
 use std::path::PathBuf;
-use zabkeeper_runtime_mio::config::ServerOptions;
-use zabkeeper_runtime_mio::server::takeover::NativePorts;
+use zabkeeper_server::settings::Settings;
+use zabkeeper_server::takeover::NativePorts;
 use zabkeeper_zookeeper::zoo_cfg::{Diagnostic, Host};
 
 /// A remark can list all keys of a file.
@@ -81,8 +81,8 @@ fn node_config_json(
     let json =
         serde_json::to_string_pretty(&node).map_err(|error| file.diagnostic(error.to_string()))?;
     // The server's parser knows the remaining rules, such as that no port has two purposes.
-    let options = ServerOptions::parse("its equivalent is invalid", &json)
+    let settings = Settings::parse("its equivalent is invalid", &json)
         .map_err(|error| file.diagnostic(error.to_string()))?;
-    remarks.extend(remarks_on_options(server, &options)?);
+    remarks.extend(remarks_on_options(server, &settings)?);
     Ok(json)
 }

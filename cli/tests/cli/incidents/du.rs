@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::path::Path;
 use zabkeeper_core::types::WallTime;
-use zabkeeper_runtime_mio::backup::write_imported_tree;
+use zabkeeper_server::backup::write_imported_tree;
 use zabkeeper_tree::api::Acl;
 use zabkeeper_tree::store::{ImportedStat, TreeBuilder};
 use zabkeeper_zookeeper::client::CreateFlags;

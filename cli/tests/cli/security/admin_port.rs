@@ -10,7 +10,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
-use zabkeeper_runtime_mio::certs::{Authority, Validity};
+use zabkeeper_server::certs::{Authority, Validity};
 
 const ALLOWED: [u16; 4] = [200, 200, 404, 200];
 const DAY: Duration = Duration::from_hours(24);

@@ -6,16 +6,17 @@ use crate::support::{Addresses, Http, http_get, own_host};
 use serde_json::json;
 use std::net::TcpStream;
 use std::path::Path;
-use zabkeeper_runtime_mio::admin_port::AdminPort;
-use zabkeeper_runtime_mio::config::{AdminConfig, ServerOptions};
-use zabkeeper_runtime_mio::server::Server;
+use zabkeeper_server::Server;
+use zabkeeper_server::Settings;
+use zabkeeper_server::admin_port::AdminPort;
+use zabkeeper_server::settings::AdminConfig;
 
 #[test]
 fn an_embedded_port_without_settings_uses_the_tls_of_its_node() {
     let certs = Certificates::new();
     let node = certs.node("require");
-    let options = ServerOptions::load(Path::new(&node.config_file)).unwrap();
-    let server = Server::start_with_options(options).unwrap();
+    let settings = Settings::load(Path::new(&node.config_file)).unwrap();
+    let server = Server::start_with_options(settings).unwrap();
     let port = AdminPort::start(&AdminConfig::new(format!("{}:0", own_host()))).unwrap();
     port.attach(server.handle(), node.endpoint.clone());
     let addr = port.addr().to_string();

@@ -7,7 +7,7 @@ use crate::support::TestNode;
 use serde_json::{Value, json};
 use std::path::Path;
 use zabkeeper_client::parts::tls::{digest_token, parse_token};
-use zabkeeper_runtime_mio::certs::{Authority, Validity};
+use zabkeeper_server::certs::{Authority, Validity};
 
 #[test]
 #[ignore = "needs time"]

@@ -10,7 +10,7 @@ use std::fs;
 use std::sync::Arc;
 use tempfile::TempDir;
 use zabkeeper_client::parts::tls::provider;
-use zabkeeper_runtime_mio::certs::{Authority, Validity};
+use zabkeeper_server::certs::{Authority, Validity};
 
 pub(crate) const FILE_TOKEN: &str = "the-token-of-the-file";
 

@@ -6,7 +6,7 @@ use crate::cli_support::{RunOutput, TestProcess, run_with_input, to_run_output};
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
-use zabkeeper_runtime_mio::certs::{Authority, Validity};
+use zabkeeper_server::certs::{Authority, Validity};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_zabkeeper");
 

@@ -25,7 +25,7 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use zabkeeper_proto::client::{ClientRequest, encode_request};
-use zabkeeper_runtime_mio::certs::{Authority, Validity};
+use zabkeeper_server::certs::{Authority, Validity};
 use zabkeeper_tree::api::Op;
 
 /// An ensemble of `zabkeeper dev --tls`. Its methods without a TLS directory act as `admin`.

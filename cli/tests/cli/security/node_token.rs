@@ -10,7 +10,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::sync::mpsc::channel;
 use std::thread;
-use zabkeeper_runtime_mio::admin_port::CHALLENGE_HEADER;
+use zabkeeper_server::admin_port::CHALLENGE_HEADER;
 
 const REFUSAL_LINE: &str = "audit: the admin port refused a backup";
 

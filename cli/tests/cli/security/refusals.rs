@@ -19,7 +19,7 @@ use zabkeeper_client::parts::tls::{
 use zabkeeper_client::{Tls, kv};
 use zabkeeper_core::types::{ReadLevel, Revision};
 use zabkeeper_proto::frame::Kind;
-use zabkeeper_runtime_mio::certs::{Authority, Credentials, Validity};
+use zabkeeper_server::certs::{Authority, Credentials, Validity};
 use zabkeeper_tree::api::{
     AccessCommand, AccessMode, Command, Op, OperatorRequest, Path, Query, Refusal, RequestResult,
     Token,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use zabkeeper_machine::{EntryMeta, Machine};
 use zabkeeper_runtime_mio::Node;
 use zabkeeper_runtime_mio::embedded::{CallError, NodeState, Refusal};
-use zabkeeper_runtime_mio::server::ExitReason;
+use zabkeeper_server::ExitReason;
 
 #[test]
 fn calls_wait_for_the_first_leader_keep_their_order_and_work_on_every_node() {

@@ -6,7 +6,6 @@
 mod cancellation;
 mod child_process;
 mod interface;
-#[path = "../../../../client/tests/support/node.rs"]
 mod node;
 
 use crate::cli_support::TEST_TIMEOUT;

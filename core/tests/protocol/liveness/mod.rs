@@ -7,7 +7,7 @@ mod topologies;
 
 use crate::network::{ConnectFault, MICROS_PER_SECOND, Packet, TestNetwork};
 use zabkeeper_core::types::Epoch;
-use zabkeeper_core::zab::ReplicaEvent;
+use zabkeeper_core::zab::{Event, ReplicaEvent};
 
 /// A leader without a quorum steps down well within this time.
 const SETTLE_SECONDS: u64 = 2;

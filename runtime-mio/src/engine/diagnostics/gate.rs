@@ -126,7 +126,7 @@ fn probe_absent_new_voters(view: &ClusterView) -> Vec<String> {
 
 /// The future voters that are connected, and whose logs contain the change. Others might not know
 /// all new nodes yet, and would not answer their probes.
-pub(crate) fn ready_future_voters(leader: &Status) -> BTreeSet<NodeId> {
+pub fn ready_future_voters(leader: &Status) -> BTreeSet<NodeId> {
     let version = leader.membership.version();
     let has_change = |node: &NodeId| {
         let mut followers = leader.followers.iter().filter(|it| it.node == *node && it.ready);

@@ -3,7 +3,7 @@
 //! fails.
 
 use super::ports::{PortProbe, SilentPorts};
-use crate::engine::published::Published;
+use crate::engine::peer_policy::PeerPolicy;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use zabkeeper_core::types::{Instant, Micros, NodeId};
@@ -48,14 +48,14 @@ impl LinkMonitor {
         &mut self,
         probe: PortProbe,
         leader: Option<NodeId>,
-        published: &Published,
+        peer_policy: &PeerPolicy,
     ) {
         self.since = None;
         let mut voters = probe.members.members().clone();
         voters.retain(|node, member| {
             *node != probe.node
                 && probe.members.is_voter(*node)
-                && published.may_contact(member.election_addr())
+                && peer_policy.may_contact(member.election_addr())
         });
         if voters.is_empty() || probe.members.cluster().is_none() {
             return self.warnings.clear();

@@ -112,14 +112,14 @@ impl Diagnostics {
                 RoleStatus::Leading { established: true } => Some(self.shared.node),
                 _ => None,
             };
-            self.link_monitor.start(self.port_probe(replica), leader, &self.shared.published);
+            self.link_monitor.start(self.port_probe(replica), leader, &self.shared.peer_policy);
         }
     }
 
     pub(super) fn check_boot_tokens(&mut self, node: &Node, vote: &Vote, now: Instant) {
         // A node that runs from `zoo.cfg` asks the other servers, and has advice of its own.
         if let Some(recorded) = node.ensemble().boot_token_of(vote.from)
-            && !self.shared.published.runs_from_zoo_cfg()
+            && !self.shared.peer_policy.follows_zoo_cfg()
         {
             let is_outdated = !vote.lives.is_consistent_with(recorded);
             self.old_copy_monitor.on_vote(vote.from, is_outdated, now);

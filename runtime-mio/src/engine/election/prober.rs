@@ -3,7 +3,7 @@
 
 use crate::config::ServerConfig;
 use crate::engine::handle::{EngineHandle, EngineRequest};
-use crate::engine::published::Published;
+use crate::engine::peer_policy::PeerPolicy;
 use crate::net::{Connector, exchange_with_peer, resolve_with_timeout};
 use crate::storage;
 use std::path::PathBuf;
@@ -100,7 +100,7 @@ pub(crate) struct ClusterProber {
     join_addresses: String,
     invitations: Receiver<Vec<ProbeTarget>>,
     connector: Connector,
-    published: Published,
+    peer_policy: PeerPolicy,
     data_dir: PathBuf,
     /// True once the first round has begun.
     has_started: bool,
@@ -113,7 +113,7 @@ impl ClusterProber {
         config: &ServerConfig,
         join_endpoints: &[String],
         connector: Connector,
-        published: Published,
+        peer_policy: PeerPolicy,
     ) -> (Self, SyncSender<Vec<ProbeTarget>>) {
         let origin = ProbeOrigin::Configuration;
         let peers = config.membership.members().iter().filter(|(node, _)| **node != config.node);
@@ -129,7 +129,7 @@ impl ClusterProber {
             join_addresses: join_endpoints.join("\n"),
             invitations,
             connector,
-            published,
+            peer_policy,
             data_dir: config.data_dir.clone(),
             has_started: false,
             leaderless_since: None,
@@ -176,17 +176,16 @@ impl ClusterProber {
         let mut targets = invited.clone();
         let is_first_round = !self.has_started;
         self.has_started = true;
-        if !self.published.runs_from_zoo_cfg()
+        if !self.peer_policy.follows_zoo_cfg()
             && self.must_verify_configuration(status, is_first_round)
         {
             targets.extend(self.unknown_configured_nodes(status));
         }
         targets.extend(self.voters_to_probe_if_leaderless(status));
-        targets.retain(|target| self.published.may_contact(&target.client_addr));
+        targets.retain(|target| self.peer_policy.may_contact(&target.client_addr));
         let mut results = probe_all(&self.connector, &targets, &probe);
         let is_foreign = |result: &ProbeResult| result.reply.cluster != status.membership.cluster();
-        // The lines of `zoo.cfg` decide between two ensembles, and stop neither for good.
-        if self.published.lock().lists_other_voters {
+        if self.peer_policy.ignores_other_ensembles() {
             results.retain(|result| !is_foreign(result));
         }
         if is_first_round && !results.iter().any(is_foreign) {

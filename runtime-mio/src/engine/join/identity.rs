@@ -86,7 +86,7 @@ pub(crate) fn read_pending_id(dir: &Path) -> Result<Option<Incarnation>, OpenErr
 
 /// Removes the files with the directory's ids. Call this only after the journal has been created,
 /// because the journal then stores the id.
-pub(crate) fn remove_id_files(dir: &Path) {
+pub fn remove_id_files(dir: &Path) {
     for name in [ID_FILE, HISTORY_FILE] {
         // If the removal fails, the next start removes the file.
         let _ = fs::remove_file(dir.join(name));

@@ -1,11 +1,9 @@
 //! The ports of a node that waits to be added. One thread serves all connections without
 //! blocking, so that idle ones do not delay an operator.
 
-use super::words::WordListener;
 use crate::config::ServerConfig;
+use crate::engine::bound_node::BoundNode;
 use crate::engine::operator_conn::{MAX_CONNECTIONS, OperatorConn, add_connection};
-use crate::engine::published::Published;
-use crate::engine::sockets::Sockets;
 use crate::engine::start_error::StartError;
 use crate::event_log::LogRateLimiter;
 use crate::host_filter::HostFilter;
@@ -37,16 +35,24 @@ const IDLE_PAUSE: Duration = Duration::from_millis(20);
 const BUSY_PAUSE: Duration = Duration::from_millis(2);
 
 /// A datagram that tests the election port of a waiting node, and its answer.
-pub(crate) const PING: &[u8] = b"zabkeeper ping";
-pub(crate) const PONG: &[u8] = b"zabkeeper pong";
+pub const PING: &[u8] = b"zabkeeper ping";
+pub const PONG: &[u8] = b"zabkeeper pong";
 
-pub(crate) struct JoinListener {
+/// What a frontend does while its node does not run yet.
+pub trait Standby: Send {
+    /// Serves the frontend's ports, without blocking. It is called every few milliseconds.
+    fn serve(&mut self);
+
+    /// Adds to what the node tells operators and other nodes.
+    fn describe(&self, details: &mut StatusDetails);
+}
+
+pub struct JoinListener {
     listener: TcpListener,
     election: UdpSocket,
-    words: Option<WordListener>,
+    standby: Option<Box<dyn Standby>>,
     /// The answer to a request for the node's identity.
     status: Status,
-    published: Published,
     host_filter: Option<HostFilter>,
     tls: Option<NodeTls>,
     handshakes: Option<Handshakes>,
@@ -56,35 +62,35 @@ pub(crate) struct JoinListener {
 }
 
 impl JoinListener {
-    pub(super) fn new(sockets: &Sockets, status: Status) -> Result<Self, StartError> {
-        Self::clone_sockets(sockets, status).map_err(StartError::socket_setup_failed)
+    pub(super) fn new(bound: &BoundNode, status: Status) -> Result<Self, StartError> {
+        Self::clone_sockets(bound, status).map_err(StartError::socket_setup_failed)
     }
 
     /// Without the id of a data directory, no operator can add the node.
-    pub(crate) fn without_identity(
-        sockets: &Sockets,
-        config: &ServerConfig,
-    ) -> Result<Self, StartError> {
+    pub fn without_identity(bound: &BoundNode, config: &ServerConfig) -> Result<Self, StartError> {
         let members = Arc::clone(&config.membership);
-        Self::new(sockets, Status::initial(config.node, Incarnation::new(0), members))
+        Self::new(bound, Status::initial(config.node, Incarnation::new(0), members))
     }
 
-    fn clone_sockets(sockets: &Sockets, status: Status) -> io::Result<Self> {
+    #[must_use]
+    pub fn with_standby(self, standby: impl Standby + 'static) -> Self {
+        Self { standby: Some(Box::new(standby)), ..self }
+    }
+
+    fn clone_sockets(bound: &BoundNode, status: Status) -> io::Result<Self> {
+        let sockets = &bound.sockets;
         let listener = sockets.request_listener().ok_or(ErrorKind::NotFound)?.try_clone()?;
         listener.set_nonblocking(true)?;
         let election = sockets.clone_election_socket()?;
         election.set_nonblocking(true)?;
-        let words = sockets.zookeeper.as_ref();
-        let words = words.map(|it| WordListener::new(sockets.zookeeper_listeners(), &it.words));
-        let handshakes = sockets.tls.as_ref().map(|_| Handshakes::spawn(MAX_CONNECTIONS, || ()));
+        let handshakes = bound.tls.as_ref().map(|_| Handshakes::spawn(MAX_CONNECTIONS, || ()));
         Ok(Self {
             listener,
             election,
-            words: words.transpose()?,
+            standby: None,
             status,
-            published: sockets.published.clone(),
-            host_filter: sockets.host_filter.clone(),
-            tls: sockets.tls.clone(),
+            host_filter: bound.host_filter.clone(),
+            tls: bound.tls.clone(),
             handshakes: handshakes.transpose()?,
             connections: VecDeque::new(),
             clock: Clock::start(),
@@ -93,7 +99,7 @@ impl JoinListener {
     }
 
     /// Answers requests for the node's identity, and refuses all others, until `work` returns.
-    pub(crate) fn serve_during<T>(self, work: impl FnOnce() -> T) -> T {
+    pub fn serve_during<T>(self, work: impl FnOnce() -> T) -> T {
         thread::scope(|scope| {
             let (_working, done) = channel();
             scope.spawn(move || self.serve(&done));
@@ -116,8 +122,8 @@ impl JoinListener {
         let mut pause = BUSY_PAUSE;
         while done.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             self.answer_pings();
-            if let Some(words) = &mut self.words {
-                words.serve(self.published.readiness());
+            if let Some(standby) = &mut self.standby {
+                standby.serve();
             }
             let accepted = (0..MAX_ACCEPTS_PER_ROUND).take_while(|_| self.accept()).count();
             let taken = (0..MAX_ACCEPTS_PER_ROUND).take_while(|_| self.take_outcome()).count();
@@ -175,7 +181,7 @@ impl JoinListener {
                     .for_each(|it| self.add(it));
             }
             Some(Outcome::Failed(Failure { counter, text, .. })) => self.warn(counter, &text),
-            Some(Outcome::Dialed(..) | Outcome::PlainZooKeeper(..)) => {}
+            Some(Outcome::Dialed(..) | Outcome::PlainAtFrontend(..)) => {}
         }
         true
     }
@@ -187,7 +193,7 @@ impl JoinListener {
     fn details(&self) -> StatusDetails {
         let mut details = StatusDetails::default();
         crate::build_info::VERSION.clone_into(&mut details.release);
-        details.takeover_report.clone_from(&self.published.lock().report);
+        self.standby.iter().for_each(|standby| standby.describe(&mut details));
         details
     }
 

@@ -2,21 +2,21 @@
 //! member add`. Until then, it answers only requests for its addresses and the id of its data
 //! directory. A learner can add itself, because learners do not count towards a quorum.
 
-mod identity;
+pub(crate) mod identity;
 pub(crate) mod listener;
 mod polling;
-mod words;
 
 pub(super) use identity::read_pending_id;
 pub(crate) use identity::remove_id_files;
 
+use super::bound_node::BoundNode;
 use super::sockets::Sockets;
 use super::start_error::StartError;
 use crate::admin_client::{AdminClient, AdminError, explain_refusal};
 use crate::config::{ServerConfig, ServerOptions};
 use crate::net::Connector;
 use crate::storage;
-use crate::tls::{TlsConfig, node_connector};
+use crate::tls::node_connector;
 use identity::DirectoryIds;
 use listener::JoinListener;
 use polling::{JoinPoller, REQUEST_TIMEOUT};
@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use zabkeeper_core::types::{ChangeId, Incarnation, NodeId};
+use zabkeeper_core::types::{ChangeId, ClusterId, Incarnation, NodeId};
 use zabkeeper_core::zab::{
     Addresses, AdminRequest, ChangeRequest, ChangeStep, Member, MemberKind, Membership, Status,
     TargetRole,
@@ -36,8 +36,8 @@ const FORMER_ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// A node that waits to be added to an ensemble. Its sockets are bound.
 #[derive(Debug)]
 pub struct JoiningNode {
-    pub(crate) config: ServerConfig,
-    pub(crate) sockets: Sockets,
+    config: ServerConfig,
+    bound: BoundNode,
     endpoints: Vec<String>,
     ids: DirectoryIds,
     /// True if the node adds itself as a learner.
@@ -47,32 +47,28 @@ pub struct JoiningNode {
 }
 
 impl JoiningNode {
-    /// Prepares a node to join the ensemble that serves clients at `endpoints`. `config` must
-    /// contain the node as its only member. If the node has already joined, returns the
-    /// configuration as the inner `Err`. The node can then start normally.
-    pub fn prepare(
-        config: ServerConfig,
-        endpoints: Vec<String>,
-    ) -> Result<Result<Self, ServerConfig>, StartError> {
-        Self::prepare_for(&ServerOptions::from(config).with_join_endpoints(endpoints))
-    }
-
-    /// Like [`Self::prepare`], but binds the ports with [`Sockets::bind_for`].
-    #[doc(hidden)]
-    pub fn prepare_for(options: &ServerOptions) -> Result<Result<Self, ServerConfig>, StartError> {
+    /// Binds the ports of a node whose options name an ensemble. `None` if they name none, or if
+    /// the node has already joined.
+    pub fn bind(options: &ServerOptions) -> Result<Option<Self>, StartError> {
         let mut config = options.node().clone();
         config.data_dir = storage::absolute_path(config.data_dir);
-        if storage::clear_dir_if_never_joined(&config.data_dir, config.membership.application())? {
-            return Ok(Err(config));
+        if options.join_endpoints().is_empty()
+            || storage::clear_dir_if_never_joined(
+                &config.data_dir,
+                config.membership.application(),
+            )?
+        {
+            return Ok(None);
         }
-        let sockets = Sockets::bind_for(options)?;
-        Self::with_sockets(config, sockets, options.join_endpoints().to_vec()).map(Ok)
+        let bound = BoundNode::new(Sockets::bind_for(options)?, options)?;
+        let node = Self::new(config, bound, options.join_endpoints().to_vec())?;
+        Ok(Some(Self { is_learner: options.is_learner(), ..node }))
     }
 
-    /// The data directory must not have a node's data.
-    pub(crate) fn with_sockets(
+    /// `config` must contain the node as its only member, and its directory must have no data.
+    pub fn new(
         config: ServerConfig,
-        sockets: Sockets,
+        bound: BoundNode,
         endpoints: Vec<String>,
     ) -> Result<Self, StartError> {
         let dir = &config.data_dir;
@@ -84,22 +80,15 @@ impl JoiningNode {
         let address =
             config.membership.members().get(&config.node).map_or("", Member::message_addr);
         let ids = DirectoryIds::load_or_create(dir, stored_id, address).map_err(directory_error)?;
-        Ok(Self { config, sockets, endpoints, ids, is_learner: false, lock: Some(lock) })
+        Ok(Self { config, bound, endpoints, ids, is_learner: false, lock: Some(lock) })
     }
 
-    /// Applies the role, the ZooKeeper port and the security settings of `options`.
-    #[doc(hidden)]
-    pub fn with_options(self, options: &ServerOptions) -> Result<Self, StartError> {
-        let sockets = self.sockets.with_options(options)?;
-        Ok(Self { sockets, is_learner: options.is_learner(), ..self })
-    }
-
-    pub(crate) fn listener(&self) -> Result<JoinListener, StartError> {
-        JoinListener::new(&self.sockets, self.identity_status())
+    pub fn listener(&self) -> Result<JoinListener, StartError> {
+        JoinListener::new(&self.bound, self.identity_status())
     }
 
     /// For work that locks the data directory itself.
-    pub(crate) fn unlocked(
+    pub fn unlocked(
         &mut self,
         work: impl FnOnce(&ServerConfig) -> Result<(), StartError>,
     ) -> Result<(), StartError> {
@@ -109,55 +98,39 @@ impl JoiningNode {
         Ok(())
     }
 
-    /// Makes the node add itself as a learner, without an operator.
-    #[must_use]
-    pub fn as_learner(self) -> Self {
-        Self { is_learner: true, ..self }
-    }
-
-    /// Makes the node use TLS, both while it waits and when it is started with the sockets from
-    /// [`Self::wait`].
-    pub fn with_tls(mut self, tls: &TlsConfig) -> Result<Self, StartError> {
-        self.sockets.tls = Some(tls.open()?);
-        Ok(self)
-    }
-
     /// The node's address for clients, at which `zabkeeper member add` finds the node.
     pub fn request_addr(&self) -> &str {
         &self.config.request_addr
     }
 
-    /// Waits until the node is a member. Returns what [`Server::start_with_sockets`] needs.
-    ///
-    /// [`Server::start_with_sockets`]: crate::server::Server::start_with_sockets
-    pub fn wait(self) -> Result<(ServerConfig, Sockets), StartError> {
-        self.wait_cancellable(|| false)
+    /// Gives up joining.
+    pub fn into_parts(self) -> (ServerConfig, BoundNode) {
+        (self.config, self.bound)
     }
 
-    /// Like [`Self::wait`], but fails once `is_cancelled` returns true.
-    pub(crate) fn wait_cancellable(
+    /// Serves `listener` until the node is a member, or `is_cancelled` returns true. Returns what
+    /// the node needs to start.
+    pub fn wait(
         self,
+        listener: JoinListener,
         is_cancelled: impl FnMut() -> bool,
-    ) -> Result<(ServerConfig, Sockets), StartError> {
-        self.wait_with(|node| node.wait_for_admission(is_cancelled))
+    ) -> Result<(ServerConfig, BoundNode), StartError> {
+        let admission = listener.serve_during(|| self.wait_for_admission(is_cancelled))?;
+        self.admit(admission)
     }
 
-    /// Like [`Self::wait`], with another way to learn that the node is a member.
-    pub(crate) fn wait_with(
-        self,
-        wait: impl FnOnce(&Self) -> Result<Admission, StartError>,
-    ) -> Result<(ServerConfig, Sockets), StartError> {
-        let admission = self.listener()?.serve_during(|| wait(&self))?;
+    /// Ends the wait of a node that has become a member.
+    pub fn admit(self, admission: Admission) -> Result<(ServerConfig, BoundNode), StartError> {
         if admission.incarnation != self.ids.current {
             identity::store_id(&self.config.data_dir, admission.incarnation)
                 .map_err(directory_error)?;
         }
-        let Self { mut config, mut sockets, .. } = self;
-        sockets.configured_member = config.membership.members().get(&config.node).cloned();
+        let Self { mut config, mut bound, .. } = self;
+        bound.configured_member = config.membership.members().get(&config.node).cloned();
         config.node = admission.node;
         config.core.node = admission.node;
         config.membership = admission.members;
-        Ok((config, sockets))
+        Ok((config, bound))
     }
 
     /// Polls the ensemble until its committed membership contains this node.
@@ -213,14 +186,14 @@ impl JoiningNode {
 
     /// The addresses in `Join`, without this node's own. But if `Join` contains no other address,
     /// all nodes share this one, and a request may reach another node.
-    pub(crate) fn other_endpoints(&self) -> Vec<String> {
+    pub fn other_endpoints(&self) -> Vec<String> {
         let own = &self.config.request_addr;
         let others: Vec<String> = self.endpoints.iter().filter(|it| *it != own).cloned().collect();
         if others.is_empty() { vec![own.clone()] } else { others }
     }
 
     /// Finds this node among the members.
-    pub(crate) fn find_admission(&self, members: &Arc<Membership>) -> Option<Admission> {
+    pub fn find_admission(&self, members: &Arc<Membership>) -> Option<Admission> {
         members.members().iter().find_map(|(node, member)| {
             let incarnation = member.incarnation?;
             let is_own = incarnation == self.ids.current
@@ -241,11 +214,11 @@ impl JoiningNode {
     }
 
     fn connector(&self) -> Connector {
-        node_connector(self.sockets.tls.as_ref())
+        node_connector(self.bound.tls())
     }
 
     /// Asks the leader to add this node as a learner.
-    pub(crate) fn add_learner(&self, id: ChangeId) -> Result<(), AdminError> {
+    pub fn add_learner(&self, id: ChangeId) -> Result<(), AdminError> {
         let mut admin = AdminClient::new(self.endpoints.clone(), REQUEST_TIMEOUT)
             .with_connector(self.connector());
         let leader = admin.leader()?;
@@ -281,7 +254,7 @@ impl JoiningNode {
 
     /// A status whose only member is this node, with its addresses and the id of its data
     /// directory.
-    pub(crate) fn identity_status(&self) -> Status {
+    pub fn identity_status(&self) -> Status {
         let (node, incarnation) = (self.config.node, self.ids.current);
         let own = Member {
             kind: MemberKind::Voter,
@@ -298,10 +271,16 @@ impl JoiningNode {
 }
 
 /// A membership that contains the waiting node.
-pub(crate) struct Admission {
+pub struct Admission {
     node: NodeId,
     incarnation: Incarnation,
-    pub(crate) members: Arc<Membership>,
+    members: Arc<Membership>,
+}
+
+impl Admission {
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.members.cluster()
+    }
 }
 
 /// An absent learner with these addresses: usually this node, before it lost its data directory. No

@@ -7,7 +7,7 @@ use zabkeeper_proto::{StatusDetails, StorageStatus, TlsStatus};
 
 const MAX_CAUSE_CHARS: usize = 500;
 
-pub(crate) fn status_details<A: Application>(cx: &AppContext<A>) -> StatusDetails {
+pub fn status_details<A: Application>(cx: &AppContext<A>) -> StatusDetails {
     let mut details = StatusDetails::default();
     build_info::VERSION.clone_into(&mut details.release);
     details.has_state_digest = A::HAS_STATE_DIGEST && application_name(cx).is_some();

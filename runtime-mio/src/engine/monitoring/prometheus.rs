@@ -50,7 +50,7 @@ const COUNTER_FAMILIES: [CounterFamily; 4] = [
 ];
 
 /// All metrics. If the node does not answer, those that describe its current state are missing.
-pub(crate) fn render_metrics(observation: Option<&Observation>, metrics: &Metrics) -> String {
+pub fn render_metrics(observation: Option<&Observation>, metrics: &Metrics) -> String {
     let mut out = MetricsWriter::default();
     out.write_build_info();
     out.write_header("zabkeeper_up", "gauge", "1 if the node answers within half a second.");
@@ -66,7 +66,7 @@ pub(crate) fn render_metrics(observation: Option<&Observation>, metrics: &Metric
 }
 
 /// The metrics of a node that is starting, or waits to be added to the ensemble.
-pub(crate) fn render_starting() -> String {
+pub fn render_starting() -> String {
     let mut out = MetricsWriter::default();
     out.write_build_info();
     out.write_serving(false);

@@ -19,7 +19,7 @@ const MIN_REPEAT_PAUSE: Micros = Micros::millis(10_000);
 const MAX_REPEAT_PAUSE: Micros = Micros::millis(600_000);
 
 /// The log lines and metrics of the event loop.
-pub(crate) struct Telemetry {
+pub struct Telemetry {
     node: NodeId,
     metrics: Arc<Metrics>,
     rate_limiter: LogRateLimiter,
@@ -70,29 +70,23 @@ impl Telemetry {
     }
 
     /// The metrics, which only the event loop updates.
-    pub(crate) fn metrics(&self) -> &Metrics {
+    pub fn metrics(&self) -> &Metrics {
         &self.metrics
     }
 
     /// Counts and logs a problem. Limits the number of log lines, because clients or other machines
     /// may cause the problem often.
-    pub(crate) fn log_and_count(&mut self, counter: Counter, level: Level, now: Now, text: &str) {
+    pub fn log_and_count(&mut self, counter: Counter, level: Level, now: Now, text: &str) {
         self.metrics.increment(counter);
         self.log_rate_limited(counter, level, now, text);
     }
 
     /// Logs a warning like [`Self::log_and_count`], but does not increment `counter`.
-    pub(crate) fn log_warning(&mut self, counter: Counter, now: Now, text: &str) {
+    pub fn log_warning(&mut self, counter: Counter, now: Now, text: &str) {
         self.log_rate_limited(counter, Level::Warn, now, text);
     }
 
-    pub(crate) fn log_rate_limited(
-        &mut self,
-        counter: Counter,
-        level: Level,
-        now: Now,
-        text: &str,
-    ) {
+    pub fn log_rate_limited(&mut self, counter: Counter, level: Level, now: Now, text: &str) {
         if self.rate_limiter.log(counter, level, now.at, text) {
             self.remember_line(now, level, text);
         } else {
@@ -108,7 +102,7 @@ impl Telemetry {
     }
 
     /// The latest log lines, oldest first.
-    pub(crate) fn recent_lines(&self) -> Vec<LogLine> {
+    pub fn recent_lines(&self) -> Vec<LogLine> {
         self.recent_lines.iter().cloned().collect()
     }
 
@@ -150,7 +144,7 @@ impl Telemetry {
     }
 
     /// The time since the node last became the leader.
-    pub(crate) fn leader_uptime(&self, now: Now) -> Micros {
+    pub fn leader_uptime(&self, now: Now) -> Micros {
         self.role_stats.leader_uptime(now.at)
     }
 
@@ -173,7 +167,7 @@ impl Telemetry {
 
     /// Sessions with keys have a rate limit of their own, so that others cannot hide a lost lock.
     #[cold]
-    pub(crate) fn on_session_expired(&mut self, now: Now, session: &SessionInfo) {
+    pub fn on_session_expired(&mut self, now: Now, session: &SessionInfo) {
         let SessionInfo { attachment, timeout, keys, .. } = *session;
         self.metrics.increment(Counter::SessionExpired);
         self.metrics.add(Counter::SessionExpiredKeys, keys);
@@ -249,7 +243,7 @@ impl Telemetry {
     }
 
     /// Duration of the longest recent loop iteration.
-    pub(crate) fn longest_iteration(&self) -> Micros {
+    pub fn longest_iteration(&self) -> Micros {
         self.loop_timer.longest_iteration()
     }
 

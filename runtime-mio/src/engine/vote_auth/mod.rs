@@ -7,7 +7,7 @@ mod exchange;
 
 pub(super) use exchange::ExchangeError;
 
-use super::published::Published;
+use super::peer_policy::PeerPolicy;
 use crate::net::{ResolveFn, resolve_with};
 use crate::tls::NodeTls;
 use crate::vote_keys::{KeyId, KeyTable, Side, VoteKey};
@@ -34,7 +34,7 @@ pub(crate) struct VoteAuthenticator {
     /// A second handle to the election socket.
     socket: UdpSocket,
     resolver: Arc<ResolveFn>,
-    published: Published,
+    peer_policy: PeerPolicy,
     clock: Clock,
     table: Mutex<KeyTable>,
     /// Lock `table` first if both are needed.
@@ -68,14 +68,14 @@ impl VoteAuthenticator {
         tls: NodeTls,
         socket: UdpSocket,
         resolver: Arc<ResolveFn>,
-        published: Published,
+        peer_policy: PeerPolicy,
     ) -> Arc<Self> {
         Arc::new(Self {
             node,
             tls,
             socket,
             resolver,
-            published,
+            peer_policy,
             clock: Clock::start(),
             table: Mutex::default(),
             pending: Mutex::default(),
@@ -140,7 +140,7 @@ impl VoteAuthenticator {
             return;
         };
         let mut addresses = ensemble.message_addresses(peer);
-        addresses.retain(|address| self.published.may_contact(address));
+        addresses.retain(|address| self.peer_policy.may_contact(address));
         let address = attempt.checked_rem(addresses.len()).and_then(|index| addresses.get(index));
         if !address.is_some_and(|address| self.spawn_exchange(peer, address, true)) {
             self.table().finish_exchange(peer, false, self.clock.monotonic());

@@ -22,7 +22,7 @@ pub(crate) fn prefetch(file: &File, offsets: Range<u64>) {
 
 /// Creates a directory and its missing parents, accessible only to this process's user. The new
 /// directories survive a power cut. Leaves an existing directory unchanged.
-pub(crate) fn create_private_dir(dir: &Path) -> io::Result<()> {
+pub fn create_private_dir(dir: &Path) -> io::Result<()> {
     let missing: Vec<&Path> =
         dir.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists()).collect();
     retry_on_disk_full(|| private_dir_builder().create(dir))?;
@@ -35,13 +35,13 @@ pub(crate) fn create_private_dir(dir: &Path) -> io::Result<()> {
 
 /// The absolute path of a data directory, which stays valid if the program changes its working
 /// directory.
-pub(crate) fn absolute_path(dir: PathBuf) -> PathBuf {
+pub fn absolute_path(dir: PathBuf) -> PathBuf {
     std::path::absolute(&dir).unwrap_or(dir)
 }
 
 /// Replaces a small text file in a data directory. After a power cut, the file has either the old
 /// or the new content.
-pub(crate) fn replace_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
+pub fn replace_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
     let temp_path = dir.join(format!("{name}.new"));
     let mut file =
         private_open_options().write(true).create(true).truncate(true).open(&temp_path)?;
@@ -80,7 +80,7 @@ pub(crate) fn drop_page_cache(dir: &Path, is_node_file: fn(&str) -> bool) -> io:
 /// Makes all earlier creations, renames and removals of files in a directory durable. If the file
 /// system cannot do that, only logs a warning. This concerns some network and FUSE file systems,
 /// which docs/production.md lists as not supported.
-pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
+pub fn sync_dir(dir: &Path) -> io::Result<()> {
     let sync = || match retry_on_fd_limit(|| File::open(dir))?.sync_all() {
         Err(error) if is_unsupported(&error) => {
             static WARN_ONCE: std::sync::Once = std::sync::Once::new();

@@ -12,8 +12,8 @@ pub(crate) const EARLY_COMPACTION_FREE_BYTES: u64 = 128 << 20;
 
 /// The free space of a file system.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct FreeSpace {
-    pub(crate) free_bytes: u64,
+pub struct FreeSpace {
+    pub free_bytes: u64,
     /// Size of the file system in bytes.
     pub(crate) total_bytes: u64,
     pub(crate) free_inodes: u64,
@@ -22,7 +22,7 @@ pub(crate) struct FreeSpace {
 impl FreeSpace {
     /// Number of bytes that should be free: the configured number `min_free_bytes`, or less on a
     /// small file system.
-    pub(crate) fn required_bytes(self, min_free_bytes: u64) -> u64 {
+    pub fn required_bytes(self, min_free_bytes: u64) -> u64 {
         min_free_bytes.min(self.total_bytes / FREE_SPACE_DIVISOR)
     }
 
@@ -42,7 +42,7 @@ impl FreeSpace {
 }
 
 /// The free space on the file system of `dir`. `None` if the file system does not report it.
-pub(crate) fn query_free_space(dir: &Path) -> io::Result<Option<FreeSpace>> {
+pub fn query_free_space(dir: &Path) -> io::Result<Option<FreeSpace>> {
     let stats = statvfs(dir)?;
     let to_bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
     let inodes = if stats.f_files == 0 { u64::MAX } else { stats.f_favail };

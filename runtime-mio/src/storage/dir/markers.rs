@@ -14,11 +14,13 @@ pub(super) const INITIALISING_MARKER: &str = "initialising";
 /// node may start in the directory.
 pub(super) const RESTORING_MARKER: &str = "restoring";
 
+/// The name of the history directory in `DataDir`.
+pub const DEFAULT_HISTORY_DIR: &str = "history";
 /// The subdirectory into which an unfinished `zookeeper revert` moves the node's files.
 pub const REVERTING_DIR: &str = "reverting";
 
 /// True if `restore` or `recover` was interrupted in this directory, or is still running.
-pub(crate) fn has_unfinished_restore(dir: &Path) -> bool {
+pub fn has_unfinished_restore(dir: &Path) -> bool {
     dir.join(RESTORING_MARKER).exists()
 }
 

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use zabkeeper_core::zab::{Identity, JournalState, Membership};
 
 /// The data directory of a stopped node. The node cannot start while this value exists.
-pub(crate) struct OfflineDir {
+pub struct OfflineDir {
     dir: PathBuf,
     /// The id of the node that owns the directory, and the id of the directory.
     pub identity: Identity,
@@ -28,7 +28,7 @@ pub(crate) struct OfflineDir {
 }
 
 /// The application's state, as stored in a data directory. It may lag behind the log.
-pub(crate) struct StoredState {
+pub struct StoredState {
     /// The position and the digest of the state.
     pub meta: StateMeta,
     /// All keys of the state with their values.
@@ -37,15 +37,12 @@ pub(crate) struct StoredState {
 
 impl OfflineDir {
     /// Reads and checks the journal.
-    pub(crate) fn open(dir: &Path) -> Result<Self, OpenError> {
+    pub fn open(dir: &Path) -> Result<Self, OpenError> {
         Self::open_as(dir, None)
     }
 
     /// Also fails if the node that `bootstrap` describes would not accept the directory as its own.
-    pub(crate) fn open_as(
-        dir: &Path,
-        bootstrap: Option<&BootstrapConfig>,
-    ) -> Result<Self, OpenError> {
+    pub fn open_as(dir: &Path, bootstrap: Option<&BootstrapConfig>) -> Result<Self, OpenError> {
         let lock = DirLock::acquire_shared(dir)?;
         if has_unfinished_restore(dir) {
             return Err(OpenError::Partial(dir.to_path_buf()));
@@ -70,7 +67,7 @@ impl OfflineDir {
     }
 
     /// The members at the end of the log, unless the node has joined later ones.
-    pub(crate) fn newest_members(&self) -> Arc<Membership> {
+    pub fn newest_members(&self) -> Arc<Membership> {
         let log = &self.journal_state.log;
         let logged = log.membership_at(log.last().txid);
         let is_catching_up = self.initial_membership.version() > logged.version();
@@ -78,7 +75,7 @@ impl OfflineDir {
     }
 
     /// Opens the application's state, by way of a copy of its files of sled.
-    pub(crate) fn open_state(&self, application: Option<&str>) -> Result<StoredState, OpenError> {
+    pub fn open_state(&self, application: Option<&str>) -> Result<StoredState, OpenError> {
         check_application(&self.dir, &self.initial_membership, application)?;
         let generation = self.journal_state.installed.unwrap_or(0);
         let from = self.dir.join(generation_name(generation));

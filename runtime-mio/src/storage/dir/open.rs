@@ -93,7 +93,7 @@ pub fn open_with_engine(
 
 /// Whether the page cache can have data of a directory whose flush has failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum PageCache {
+pub enum PageCache {
     #[default]
     Untrusted,
     /// No node has run in the directory since [`drop_cached_files`].
@@ -102,7 +102,7 @@ pub(crate) enum PageCache {
 
 /// For a caller that reads the journal before it opens the directory, so that the disk is read only
 /// once. After an error, opening the directory tries again, and reports it.
-pub(crate) fn drop_cached_files(dir: &Path) -> PageCache {
+pub fn drop_cached_files(dir: &Path) -> PageCache {
     drop_page_cache(dir, is_node_file).map_or(PageCache::Untrusted, |()| PageCache::Dropped)
 }
 
@@ -293,13 +293,13 @@ pub(crate) fn open_for_restore(
 
 /// Allows a node to start in a directory that [`open_for_restore`] has initialised. All data must
 /// be durable.
-pub(crate) fn finish_restore(dir: &Path) -> Result<(), OpenError> {
+pub fn finish_restore(dir: &Path) -> Result<(), OpenError> {
     remove_marker(dir, RESTORING_MARKER)?;
     sync_dir(dir).map_err(OpenError::io("flush", dir))
 }
 
 /// Empties a directory whose restore was not finished.
-pub(crate) fn discard_restore(dir: &Path) -> Result<(), OpenError> {
+pub fn discard_restore(dir: &Path) -> Result<(), OpenError> {
     let _lock = DirLock::acquire_exclusive(dir)?;
     if has_unfinished_restore(dir) {
         let fs = DirFs::new(dir);
@@ -311,10 +311,7 @@ pub(crate) fn discard_restore(dir: &Path) -> Result<(), OpenError> {
 
 /// If the directory's node never took part in an ensemble, removes the node's journal, so that the
 /// node can join an ensemble. Returns true if the directory still contains a node's data.
-pub(crate) fn clear_dir_if_never_joined(
-    dir: &Path,
-    application: Option<&str>,
-) -> Result<bool, OpenError> {
+pub fn clear_dir_if_never_joined(dir: &Path, application: Option<&str>) -> Result<bool, OpenError> {
     if has_unfinished_restore(dir) {
         return Ok(true);
     }
@@ -340,7 +337,7 @@ pub(super) fn has_never_joined_ensemble(scan: &recovery::JournalScan) -> bool {
 }
 
 /// True if the directory has a journal, or if a restore or revert is unfinished.
-pub(crate) fn has_node_data(dir: &Path) -> bool {
+pub fn has_node_data(dir: &Path) -> bool {
     match list_dir(dir) {
         Ok(names) => {
             has_unfinished_restore(dir)
@@ -372,7 +369,7 @@ fn is_node_file(name: &str) -> bool {
 }
 
 /// Fails if a directory without a journal contains other data of a node.
-pub(crate) fn check_no_orphaned_data(dir: &Path) -> Result<(), OpenError> {
+pub fn check_no_orphaned_data(dir: &Path) -> Result<(), OpenError> {
     let interrupted = dir.join(INITIALISING_MARKER).exists();
     let names = list_dir(dir).map_err(OpenError::io("list", dir))?;
     // Ignore files that no node creates, such as a configuration file. Only a node's own files show

@@ -4,7 +4,7 @@ use std::fs::{DirBuilder, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 
 /// Options for opening files. New files are accessible only to this process's user.
-pub(crate) fn private_open_options() -> OpenOptions {
+pub fn private_open_options() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.mode(0o600);
     options

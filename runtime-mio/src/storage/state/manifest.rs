@@ -20,7 +20,7 @@ const FIELDS_PER_TABLE: usize = 4;
 
 /// Identifies a stored state and the log position that it corresponds to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct StateMeta {
+pub struct StateMeta {
     pub generation: u64,
     /// The last log entry that the state contains.
     pub applied: Position,

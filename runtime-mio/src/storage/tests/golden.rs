@@ -6,7 +6,6 @@
 //! format of records is tested in `proto`, and that of table contents in `core`.
 
 use super::random::initial_head;
-use crate::recorder::{LogEncoder, Mark};
 use crate::storage::compression::{CompressedCommands, decompress};
 use crate::storage::journal::codec::{decode_head, encode_head, position_from_numbers};
 use crate::storage::journal::segment::{RecordKind, SegmentHeader, record_at, write_frame};
@@ -68,8 +67,8 @@ fn golden_entries(command: &[u8]) -> Vec<Entry> {
     vec![first, second]
 }
 
-/// The payload of a record of the kind [`RecordKind::Compressed`], and its block in a history.
-fn compressed_record_and_batch() -> [Vec<u8>; 2] {
+/// The payload of a record of the kind [`RecordKind::Compressed`].
+fn compressed_record() -> Vec<u8> {
     let mut by_hand = vec![1, 0, 0, 0, 1, 0, 0, 0];
     let stored = Record::append(golden_entries(&compressed_value()));
     zabkeeper_proto::record::encode(&stored, &mut by_hand);
@@ -77,11 +76,9 @@ fn compressed_record_and_batch() -> [Vec<u8>; 2] {
     let entries = golden_entries(&ORIGINAL_VALUE);
     assert_eq!(record, Record::append(entries.clone()));
     let mut encoded = Vec::new();
-    compressed.encode_record(entries.clone(), Txid::ZERO, &mut encoded);
+    compressed.encode_record(entries, Txid::ZERO, &mut encoded);
     assert_eq!(encoded, by_hand);
-    let position = entries[1].position();
-    let mark = Mark { position, time: position.time, digest: None };
-    [encoded, LogEncoder::default().encode_compressed_batch(entries, &compressed, &mark)]
+    encoded
 }
 
 fn write_compressed_table(dir: &Path) -> TableMeta {
@@ -149,15 +146,13 @@ fn data_dir_files_match_golden_bytes() {
     let dir = tempfile::tempdir().unwrap();
     let table_meta = write_golden_table(dir.path());
     let compressed_table_meta = write_compressed_table(dir.path());
-    let [compressed_record, compressed_batch] = compressed_record_and_batch();
     let structures = [
         ("segment", golden_segment(&GOLDEN_RECORDS)),
         ("head", encode_head(&golden_head())),
         ("table", fs::read(dir.path().join(table_name(12))).unwrap()),
         ("catalogue", golden_manifest(table_meta).encode()),
         ("segment-of-level-6", golden_segment(&LEVEL_6_RECORDS)),
-        ("compressed-record", compressed_record),
-        ("compressed-batch", compressed_batch),
+        ("compressed-record", compressed_record()),
         ("compressed-table", fs::read(dir.path().join(table_name(13))).unwrap()),
     ];
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/src/storage/tests/golden.txt");

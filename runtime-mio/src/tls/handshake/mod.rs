@@ -3,7 +3,7 @@
 
 mod admission;
 pub(super) mod exchange;
-mod outcome;
+pub(crate) mod outcome;
 mod queues;
 mod worker;
 
@@ -23,7 +23,7 @@ use worker::{MAX_NODE_CONNECTIONS, WAKER_TOKEN, Worker};
 use zabkeeper_core::types::ConnId;
 
 /// Descriptors that the thread and its queues need besides those of `max_clients`.
-pub(crate) const HANDSHAKE_RESERVED_FDS: usize = MAX_NODE_CONNECTIONS + 2 * MAX_QUEUED_CONNECTIONS;
+pub const HANDSHAKE_RESERVED_FDS: usize = MAX_NODE_CONNECTIONS + 2 * MAX_QUEUED_CONNECTIONS;
 
 /// The handle of the thread. Dropping it closes all connections that the thread has.
 pub(crate) struct Handshakes {

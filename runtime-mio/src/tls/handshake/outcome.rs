@@ -4,7 +4,6 @@ use crate::metrics::Counter;
 use crate::net::PortClass;
 use crate::tls::port::PortTls;
 use crate::tls::trust::chain_expires_at;
-use crate::tls::zookeeper::x509_id;
 use mio::net::TcpStream;
 use std::net::SocketAddr;
 use zabkeeper_core::types::ConnId;
@@ -29,31 +28,42 @@ impl<T> PerPortClass<T> {
 pub(crate) enum Outcome {
     /// An accepted connection that has not begun a handshake. None of its bytes were read.
     Plain(TcpStream, SocketAddr),
-    /// The same, on the ZooKeeper port.
-    PlainZooKeeper(TcpStream, SocketAddr),
+    /// The same, on the frontend's port with this index.
+    PlainAtFrontend(u8, TcpStream, SocketAddr),
     Accepted(Established),
     Dialed(ConnId, Result<Established, DialError>),
     Failed(Failure),
 }
 
 /// A connection whose handshake is complete. Its socket is not registered with any poll.
-pub(crate) struct Established {
+pub struct Established {
     pub(crate) stream: TcpStream,
     pub(crate) addr: SocketAddr,
     pub(crate) session: Box<TlsSession>,
-    pub(crate) is_zookeeper: bool,
+    pub(super) frontend_port: Option<u8>,
 }
 
-pub(crate) struct TlsSession {
+impl Established {
+    /// The index of the frontend's port that has accepted the connection, if it is one of those.
+    pub const fn frontend_port(&self) -> Option<u8> {
+        self.frontend_port
+    }
+
+    pub fn into_parts(self) -> (TcpStream, SocketAddr, Box<TlsSession>) {
+        (self.stream, self.addr, self.session)
+    }
+}
+
+pub struct TlsSession {
     /// May already contain data that the other side has sent after the handshake.
-    pub(crate) connection: rustls::Connection,
-    pub(crate) identity: VerifiedIdentity,
+    pub connection: rustls::Connection,
+    pub identity: VerifiedIdentity,
     /// The generation of the credentials with which the identity was verified, or an earlier one.
-    pub(crate) generation: u64,
+    pub generation: u64,
     /// The Unix time after which the other side's certificate is invalid.
-    pub(crate) expires_at: Option<u64>,
-    /// The subject of a certificate on the ZooKeeper port, or the reason why it is no id.
-    pub(crate) x509_id: Option<Result<String, &'static str>>,
+    pub expires_at: Option<u64>,
+    /// The subject of a certificate on a frontend's port, or the reason why it names no client.
+    pub subject: Option<Result<String, &'static str>>,
 }
 
 impl TlsSession {
@@ -67,13 +77,13 @@ impl TlsSession {
         let chain = connection.peer_certificates().unwrap_or_default();
         let identity = tls.identify(chain)?;
         let expires_at = chain_expires_at(chain);
-        let x509_id = chain.first().filter(|_| tls.is_zookeeper()).map(|der| x509_id(der));
-        Ok(Box::new(Self { connection, identity, generation, expires_at, x509_id }))
+        let subject = chain.first().and_then(|der| tls.subject(der));
+        Ok(Box::new(Self { connection, identity, generation, expires_at, subject }))
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum DialError {
+pub enum DialError {
     /// Nothing listens at the address.
     Refused,
     /// The other side has answered in plain text, or has closed the connection without sending a
@@ -86,5 +96,5 @@ pub(crate) enum DialError {
 pub(crate) struct Failure {
     pub(crate) counter: Counter,
     pub(crate) text: String,
-    pub(crate) is_zookeeper: bool,
+    pub(crate) frontend_port: Option<u8>,
 }

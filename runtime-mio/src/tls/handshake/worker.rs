@@ -10,7 +10,6 @@ use crate::net::PortClass;
 use crate::tls::port::PortTls;
 use crate::tls::sniff::{SNIFF_BYTES, is_client_hello};
 use crate::tls::trust::is_certificate_error;
-use crate::tls::zookeeper::PLAIN_TEXT_REFUSAL;
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 use rustls::{ClientConnection, ServerConnection};
@@ -221,8 +220,8 @@ impl Worker {
     }
 
     /// If `is_final`, no more bytes are awaited. What is not clearly TLS goes to the port's
-    /// handler, which has limits and messages for silent and invalid connections. The TLS listener
-    /// of the ZooKeeper port closes it instead, and does not log a health check that sends nothing.
+    /// handler, which has limits and messages for silent and invalid connections. A port that
+    /// requires TLS closes it instead, and does not log a health check that sends nothing.
     fn sniff(&mut self, id: usize, is_final: bool) {
         let Some(connection) = self.connections.get(&id) else { return };
         let mut first_bytes = [0; SNIFF_BYTES];
@@ -237,16 +236,18 @@ impl Worker {
                 let Some(PendingConnection { stream, addr, tls, .. }) = self.remove(id) else {
                     return;
                 };
-                if !tls.is_zookeeper() {
-                    self.emit(tls.class(), Outcome::Plain(stream, addr));
-                } else if tls.passes_on_plain_text() {
-                    self.emit(tls.class(), Outcome::PlainZooKeeper(stream, addr));
-                } else if count > 0 {
-                    let text =
-                        format!("audit: refused the connection from {addr}: {PLAIN_TEXT_REFUSAL}");
-                    let failure =
-                        Failure { counter: Counter::TlsRefusedProtocol, text, is_zookeeper: true };
-                    self.report(tls.class(), None, failure);
+                let frontend_port = tls.frontend_port();
+                match (tls.plain_text_refusal(), frontend_port) {
+                    (None, None) => self.emit(tls.class(), Outcome::Plain(stream, addr)),
+                    (None, Some(index)) => {
+                        self.emit(tls.class(), Outcome::PlainAtFrontend(index, stream, addr));
+                    }
+                    (Some(reason), _) if count > 0 => {
+                        let text = format!("audit: refused the connection from {addr}: {reason}");
+                        let counter = Counter::TlsRefusedProtocol;
+                        self.report(tls.class(), None, Failure { counter, text, frontend_port });
+                    }
+                    (Some(_), _) => {}
                 }
             }
         }
@@ -313,7 +314,7 @@ impl Worker {
         match TlsSession::verify(exchange.connection, &tls) {
             Ok(session) => {
                 let established =
-                    Established { stream, addr, session, is_zookeeper: tls.is_zookeeper() };
+                    Established { stream, addr, session, frontend_port: tls.frontend_port() };
                 let outcome = match dial_id {
                     Some(dial_id) => Outcome::Dialed(dial_id, Ok(established)),
                     None => Outcome::Accepted(established),
@@ -370,7 +371,8 @@ impl Worker {
         let now = Instant::now();
         while let Some(&(_, id)) = self.deadlines.first().filter(|(at, _)| *at <= now) {
             let may_be_plain = |connection: &PendingConnection| {
-                matches!(connection.stage, Stage::Sniffing) && connection.tls.passes_on_plain_text()
+                matches!(connection.stage, Stage::Sniffing)
+                    && connection.tls.plain_text_refusal().is_none()
             };
             if self.connections.get(&id).is_some_and(may_be_plain) {
                 self.sniff(id, true);
@@ -396,7 +398,7 @@ impl Worker {
             self.report(
                 tls.class(),
                 dial_id,
-                Failure { counter, text, is_zookeeper: tls.is_zookeeper() },
+                Failure { counter, text, frontend_port: tls.frontend_port() },
             );
         }
     }
@@ -431,5 +433,5 @@ fn refusal(tls: &PortTls, addr: SocketAddr, is_outgoing: bool, error: &rustls::E
     let direction = if is_outgoing { "to" } else { "from" };
     let reason = tls.describe_refusal(error);
     let text = format!("audit: refused the connection {direction} {addr}: {reason}");
-    Failure { counter, text, is_zookeeper: tls.is_zookeeper() }
+    Failure { counter, text, frontend_port: tls.frontend_port() }
 }

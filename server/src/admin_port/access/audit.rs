@@ -1,10 +1,10 @@
 //! Writes the admin port's refusals to the log, at a limited rate.
 
-use crate::event_log::{AUDIT_SUMMARY_INTERVAL, AuditLimiter};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::sleep;
+use zabkeeper_runtime_mio::parts::{AUDIT_SUMMARY_INTERVAL, AuditLimiter};
 
 /// Further addresses share one line for each event.
 const MAX_SUBJECTS_WITH_ADDRESS: usize = 256;

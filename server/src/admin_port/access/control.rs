@@ -7,16 +7,17 @@ use super::policy::{CredentialProblem, Denial, Operation, Policy, Privilege};
 use super::sender::{Authenticator, HttpClient, Sender};
 use crate::admin_port::node::NodeMonitor;
 use crate::admin_port::response::{HttpError, TokenLocation};
-use crate::config::AdminConfig;
-use crate::metrics::Counter;
-use crate::server::Handle;
-use crate::server::undelete_token::{CHALLENGE_HEADER, UNDELETE_TOKEN_FILE};
-use crate::tls::{NodeTls, describe_refusal_with_tls12};
+use crate::handle::Handle;
+use crate::settings::AdminConfig;
+use crate::undelete_token::{CHALLENGE_HEADER, UNDELETE_TOKEN_FILE};
 use hyper::StatusCode;
 use hyper::http::request::Parts;
 use std::io;
 use std::net::SocketAddr;
 use std::path;
+use zabkeeper_runtime_mio::metrics::Counter;
+use zabkeeper_runtime_mio::tls::NodeTls;
+use zabkeeper_runtime_mio::tls::parts::describe_refusal_with_tls12;
 use zabkeeper_tree::api::{AccessMode, VerifiedIdentity};
 
 #[derive(Debug)]

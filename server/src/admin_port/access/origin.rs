@@ -3,7 +3,7 @@
 
 use super::headers::{host, host_name, strip_port};
 use super::policy::Denial;
-use crate::config::AdminConfig;
+use crate::settings::AdminConfig;
 use hyper::header::{HOST, ORIGIN};
 use hyper::http::request::Parts;
 use std::net::IpAddr;

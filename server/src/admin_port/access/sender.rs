@@ -7,8 +7,7 @@ use super::token_file::TokenFile;
 use crate::admin_port::lookup::SharedLookup;
 use crate::admin_port::node::NodeMonitor;
 use crate::admin_port::response::HttpError;
-use crate::config::AdminConfig;
-use crate::tls::NodeTls;
+use crate::settings::AdminConfig;
 use hyper::StatusCode;
 use hyper::http::request::Parts;
 use rustls::pki_types::CertificateDer;
@@ -17,6 +16,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use zabkeeper_client::parts::tls::{digest_token, parse_token};
 use zabkeeper_core::types::ReadLevel;
+use zabkeeper_runtime_mio::tls::NodeTls;
 use zabkeeper_tree::api::{
     AccessError, Authentication, CallerId, Op, Path, Query, RequestResult, VerifiedIdentity,
 };

@@ -2,7 +2,7 @@
 
 use crate::admin_port::lookup::SharedLookup;
 use crate::admin_port::response::HttpError;
-use crate::config::AdminConfig;
+use crate::settings::AdminConfig;
 use hyper::StatusCode;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};

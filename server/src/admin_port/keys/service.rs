@@ -5,7 +5,7 @@ use crate::admin_port::access::Permit;
 use crate::admin_port::budget::{MemoryPool, MemoryReservation};
 use crate::admin_port::response::HttpError;
 use crate::admin_port::state::AdminPortState;
-use crate::server::InProcessClient;
+use crate::client::sockets::InProcessClient;
 use std::io;
 use std::os::unix::net;
 use std::time::{Duration, Instant};

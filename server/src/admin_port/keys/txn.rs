@@ -4,12 +4,13 @@ use super::body::{self, BodyLimit, MAX_JSON_EXPANSION, MAX_METADATA_JSON_BYTES};
 use super::request::KeyRequest;
 use super::{conditions, errors};
 use crate::admin_port::response::{HttpError, HttpResponse};
+use crate::formats;
 use crate::formats::json::txn_json;
-use crate::{formats, text};
 use hyper::StatusCode;
 use hyper::body::Incoming;
 use hyper::header::{IF_MATCH, IF_NONE_MATCH};
 use zabkeeper_client::Completion;
+use zabkeeper_runtime_mio::text;
 use zabkeeper_tree::api::{Command, Op, Path, Response, Step, Txn, TxnFailure};
 use zabkeeper_tree::store::MAX_VALUE_BYTES;
 

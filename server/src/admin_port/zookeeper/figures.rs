@@ -1,11 +1,11 @@
 //! The figures of `mntr` and the answer of `isro`, as last received from the node.
 
-use crate::metrics::Metrics;
-use crate::server::Handle;
+use crate::handle::Handle;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
+use zabkeeper_runtime_mio::metrics::Metrics;
 use zabkeeper_zookeeper::words::MonitorReport;
 
 /// Time for which figures are reused, so that frequent requests do not burden the node.

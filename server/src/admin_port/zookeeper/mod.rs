@@ -7,10 +7,10 @@ mod routes;
 use super::connection::{WRITE_TIMEOUT, http_builder};
 use super::listener::{self, ListenerThread};
 use super::socket::HttpSocket;
-use crate::config::ZooKeeperConfig;
-use crate::engine::published::{Published, Readiness};
-use crate::net::resolve_blocking;
-use crate::server::{Handle, Sockets, listen_like_zookeeper};
+use crate::bound_server::BoundServer;
+use crate::handle::Handle;
+use crate::published::{Published, Readiness};
+use crate::settings::ZooKeeperConfig;
 use figures::FigureCache;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -23,6 +23,8 @@ use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio::runtime;
 use tokio::task::yield_now;
+use zabkeeper_client::parts::resolve_blocking;
+use zabkeeper_runtime_mio::parts::listen_dual_stack;
 
 const MAX_CONNECTIONS_PER_PORT: usize = 32;
 
@@ -41,12 +43,12 @@ impl ZooKeeperHttp {
         Self::start_with(config, Published::default())
     }
 
-    /// Like [`Self::start`], for a node that runs from `zoo.cfg` with these sockets. `ruok` then
+    /// Like [`Self::start`], for a node that runs from `zoo.cfg` with these ports. `ruok` then
     /// follows the four-letter word.
     #[doc(hidden)]
-    pub fn start_in_place_of(config: &ZooKeeperConfig, sockets: &Sockets) -> io::Result<Self> {
-        sockets.published.set_readiness(Readiness::Undecided);
-        Self::start_with(config, sockets.published.clone())
+    pub fn start_in_place_of(config: &ZooKeeperConfig, server: &BoundServer) -> io::Result<Self> {
+        server.frontend.published.set_readiness(Readiness::Undecided);
+        Self::start_with(config, server.frontend.published.clone())
     }
 
     fn start_with(config: &ZooKeeperConfig, published: Published) -> io::Result<Self> {
@@ -82,7 +84,7 @@ impl ZooKeeperHttp {
 
 fn bind(field: &str, addr: Option<&str>) -> io::Result<Option<TcpListener>> {
     let Some(addr) = addr else { return Ok(None) };
-    resolve_blocking(addr).and_then(listen_like_zookeeper).map(Some).map_err(|error| {
+    resolve_blocking(addr).and_then(listen_dual_stack).map(Some).map_err(|error| {
         let text = format!("cannot listen on {addr} (ZooKeeper.{field}): {error}");
         io::Error::new(error.kind(), text)
     })

@@ -2,7 +2,8 @@
 
 use super::figures::FigureCache;
 use crate::admin_port::response::{self, HttpResponse};
-use crate::engine::published::{Published, Readiness};
+use crate::published::{Published, Readiness};
+use crate::zookeeper_figures::zookeeper_figures;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use serde_json::{Number, Value};
@@ -45,7 +46,7 @@ impl Routes {
             Self::Metrics if path == "/metrics" => {
                 let figures = match cache.current().await {
                     Some(report) => report.figures,
-                    None => cache.metrics().zookeeper_figures(),
+                    None => zookeeper_figures(&cache.metrics()),
                 };
                 response::metrics(render_metrics(&figures))
             }

@@ -4,7 +4,7 @@
 //! fixed amount of it, because the event loop does nothing else meanwhile. A setting replaces both.
 //! So advice must never name a value below the share, nor one that has no effect.
 
-use crate::memory::client_share_bytes;
+use zabkeeper_runtime_mio::parts::client_share_bytes;
 use zabkeeper_tree::service::Limits;
 
 const CLIENTS_SETTING: &str = "Limits.ClientsBytes";

@@ -1,12 +1,12 @@
 //! The codec for ZooKeeper's protocol.
 
-use crate::metrics::Counter;
-use crate::server::client::codec::{DecodedRequest, InvalidInput, RequestProgress};
+use crate::client::codec::{DecodedRequest, InvalidInput, RequestProgress};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
+use zabkeeper_runtime_mio::metrics::Counter;
 use zabkeeper_tree::api::Secret;
 use zabkeeper_zookeeper::{Codec, CodecConfig, Decoded};
 
@@ -25,7 +25,7 @@ pub(crate) fn new_codec(
     Ok(Box::new(codec))
 }
 
-pub(in crate::server::client) fn decode_request(
+pub(in crate::client) fn decode_request(
     codec: &mut Codec,
     input: &[u8],
 ) -> Result<DecodedRequest, InvalidInput> {

@@ -4,10 +4,11 @@
 use super::budgets::MemorySettings;
 use super::port::has_feature_level;
 use super::stats::SocketStats;
-use crate::metrics::Counter;
-use crate::server::context::Context;
+use crate::context::Context;
+use crate::published::Published;
 use log::Level;
 use std::net::SocketAddr;
+use zabkeeper_runtime_mio::metrics::Counter;
 use zabkeeper_tree::api::{MAX_PATH_BYTES, Refusal, ZkError, ZkOpFailure, ZkResponse};
 use zabkeeper_tree::service::ClientFault;
 use zabkeeper_tree::store::MAX_KEYS_PER_DELETE;
@@ -25,6 +26,7 @@ pub(crate) fn report_close(
     has_session: bool,
     fault: Option<ClientFault>,
     memory: &MemorySettings,
+    published: &Published,
 ) {
     match fault {
         Some(ClientFault::ListMemory) => cx.telemetry.metrics().increment(Counter::ClientGreedy),
@@ -37,7 +39,7 @@ pub(crate) fn report_close(
     if counter == Counter::ZooKeeperCloseNormal && has_session && !stats.has_sent_last_request {
         cx.telemetry.metrics().increment(Counter::ZooKeeperDropped);
     }
-    match fault.and_then(|fault| describe_fault(cx, fault, memory)) {
+    match fault.and_then(|fault| describe_fault(cx, fault, memory, published)) {
         Some((level, reason)) => {
             let text = format!("disconnected the ZooKeeper client {client}: {reason}");
             cx.telemetry.log_and_count(counter, level, cx.now, &text);
@@ -123,6 +125,7 @@ fn describe_fault(
     cx: &Context,
     fault: ClientFault,
     memory: &MemorySettings,
+    published: &Published,
 ) -> Option<(Level, String)> {
     let (level, reason) = match fault {
         // Without a leader, a later zxid is no sign of another ensemble.
@@ -139,7 +142,7 @@ fn describe_fault(
             );
             return Some((Level::Warn, reason));
         }
-        ClientFault::Unavailable if cx.shared.published.awaits_majority() => (
+        ClientFault::Unavailable if published.awaits_majority() => (
             Level::Info,
             "this node waits for a majority of the voters in its lines; see `zabkeeper status`",
         ),

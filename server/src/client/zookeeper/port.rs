@@ -3,16 +3,17 @@
 use super::budgets::MemorySettings;
 use super::host::Host;
 use super::identities::ClientIdentities;
-use super::sasl_reload::spawn_reloader;
-use crate::config::{ServerConfig, ZooKeeperConfig};
+use super::sasl_reload::spawn_sasl_reloader;
+use crate::context::Context;
 use crate::kerberos::KerberosConfig;
-use crate::metrics::Counter;
-use crate::reload::ReloadFailures;
-use crate::server::context::Context;
+use crate::settings::ZooKeeperConfig;
 use std::io;
 use std::sync::Arc;
 use zabkeeper_core::types::{Instant, Micros, Version};
 use zabkeeper_core::zab::Limits;
+use zabkeeper_runtime_mio::config::ServerConfig;
+use zabkeeper_runtime_mio::metrics::Counter;
+use zabkeeper_runtime_mio::parts::ReloadFailures;
 use zabkeeper_tree::api::{
     AccessMode, DERIVED_PASSWORDS_FEATURE_LEVEL, LARGE_VALUES_FEATURE_LEVEL,
     ZOOKEEPER_FEATURE_LEVEL,
@@ -90,7 +91,7 @@ impl ZooKeeperPort {
         let codec_config = Arc::new(codec_config);
         let sasl_reload_failures = Arc::default();
         if let Some(file) = config.users_file() {
-            spawn_reloader(&codec_config, file, Arc::clone(&sasl_reload_failures))?;
+            spawn_sasl_reloader(&codec_config, file, Arc::clone(&sasl_reload_failures))?;
         }
         Ok(Self {
             codec_config,
@@ -118,7 +119,7 @@ impl ZooKeeperPort {
             log::warn!(
                 "{}: read-only mode: until it finds a leader, this node serves reads at zxid {:#x} \
                  to the ZooKeeper clients that accept this mode; see `zabkeeper status`",
-                cx.shared.node,
+                cx.node_id(),
                 cx.replica.applied_revision().get()
             );
         }
@@ -141,7 +142,7 @@ impl ZooKeeperPort {
                 "{}: access is on, but ZooKeeper.SessionPasswords is zookeeper, so whoever knows a \
                  session's id can take it over; set it to random once you no longer need the way \
                  back to ZooKeeper",
-                cx.shared.node
+                cx.node_id()
             );
         }
         self.was_access_on = is_access_on;
@@ -183,7 +184,7 @@ impl ZooKeeperPort {
             let text = format!(
                 "{}: {problem}, because it needs feature level {}, and the ensemble has {}; update \
                  all nodes, then run `zabkeeper upgrade --raise`",
-                cx.shared.node,
+                cx.node_id(),
                 needed_level.get(),
                 level.get(),
             );

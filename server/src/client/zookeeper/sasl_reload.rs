@@ -1,23 +1,23 @@
 //! Reads the file with the SASL users again.
 
-use crate::config::sasl_users::SaslUsersFile;
-use crate::reload::{self, ReloadFailures};
+use crate::settings::sasl_users::SaslUsersFile;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use zabkeeper_runtime_mio::parts::{ReloadFailures, spawn_reloader};
 use zabkeeper_zookeeper::{CodecConfig, SharedSaslUsers};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The thread ends one interval after `config` is dropped.
-pub(super) fn spawn_reloader(
+pub(super) fn spawn_sasl_reloader(
     config: &Arc<CodecConfig>,
     file: SaslUsersFile,
     failures: Arc<ReloadFailures>,
 ) -> io::Result<()> {
     let mut reloader = UsersReloader { file, last_error: None };
     let weak = Arc::downgrade(config);
-    reload::spawn_reloader("sasl reload", RELOAD_INTERVAL, move || {
+    spawn_reloader("sasl reload", RELOAD_INTERVAL, move || {
         reloader.reload(weak.upgrade()?.sasl_users.as_ref()?);
         failures.record(reloader.last_error.clone());
         Some(RELOAD_INTERVAL)

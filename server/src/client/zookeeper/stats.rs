@@ -1,7 +1,7 @@
 //! Counts the connections, requests and events of the ZooKeeper port.
 
-use crate::metrics::{Counter, Metrics, Timer};
 use zabkeeper_core::types::{Micros, WallTime};
+use zabkeeper_runtime_mio::metrics::{Counter, Metrics, Timer};
 use zabkeeper_tree::api::{Op, ZkRequest};
 use zabkeeper_tree::service::InboundRequest;
 use zabkeeper_zookeeper::words::Latency;

@@ -1,15 +1,16 @@
 //! Collects the facts for the four-letter words.
 
 use super::port::{ZooKeeperPort, has_feature_level};
-use crate::build_info;
-use crate::metrics::Counter;
-use crate::server::client::protocol::Protocol;
-use crate::server::client::sockets::{ClientSocket, ClientSockets};
-use crate::server::context::Context;
+use crate::client::protocol::Protocol;
+use crate::client::sockets::{ClientSocket, ClientSockets};
+use crate::context::Context;
+use crate::zookeeper_figures::zookeeper_figures;
 use std::time::Duration;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::SessionId;
 use zabkeeper_core::zab::Membership;
+use zabkeeper_runtime_mio::build_info;
+use zabkeeper_runtime_mio::metrics::Counter;
 use zabkeeper_tree::api::{CallerId, Path, Query, Response, ZkWatchCounts};
 use zabkeeper_zookeeper::words::{
     self, Client, ClientSession, Environment, FollowerCounts, Mode, MonitorReport, Resources,
@@ -61,7 +62,7 @@ impl WordSource for NodeFacts<'_> {
 
     fn summary(&self) -> Option<Summary> {
         let replica = &self.cx.replica;
-        let awaits_majority = self.cx.shared.published.awaits_majority();
+        let awaits_majority = self.sockets.shared.published.awaits_majority();
         if !replica.node().is_serving() || !has_feature_level(self.cx) || awaits_majority {
             return None;
         }
@@ -107,7 +108,7 @@ impl WordSource for NodeFacts<'_> {
     }
 
     fn counted_figures(&self) -> TypedFigures {
-        self.cx.telemetry.metrics().zookeeper_figures()
+        zookeeper_figures(self.cx.telemetry.metrics())
     }
 
     fn settings(&self) -> Settings {
@@ -161,7 +162,7 @@ impl NodeFacts<'_> {
             Mode::Standalone
         } else if self.cx.replica.node().is_established() {
             Mode::Leader
-        } else if members.is_voter(self.cx.shared.node) {
+        } else if members.is_voter(self.cx.node_id()) {
             Mode::Follower
         } else {
             Mode::Observer

@@ -1,15 +1,15 @@
 //! Says how the members differ from the lines `server.N`.
 
 use super::paths::ServerPaths;
-use crate::server::server_lines::planner::{Planner, is_planned_change, is_released};
-use crate::server::server_lines::report::{ServerLine, Stage, server_name};
-use crate::server::server_lines::survey::Answer;
-use crate::server::server_lines::target::differing_lines;
+use crate::server_lines::planner::{Planner, is_planned_change, is_released};
+use crate::server_lines::report::{ServerLine, Stage, server_name};
+use crate::server_lines::survey::Answer;
+use crate::server_lines::target::differing_lines;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Member;
 
 /// How the members, the recorded lines and the servers' files differ.
-pub(in crate::server::server_lines) fn describe_differences(
+pub(in crate::server_lines) fn describe_differences(
     planner: &Planner<'_>,
     paths: &ServerPaths,
 ) -> Vec<String> {

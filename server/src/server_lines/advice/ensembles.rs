@@ -1,14 +1,14 @@
 //! Says how to choose between servers that have different writes.
 
 use super::paths::ServerPaths;
-use crate::server::server_lines::inventory::{Inventory, NodeState};
-use crate::server::server_lines::report::{ServerList, server_name};
-use crate::server::server_lines::survey::{Answer, Survey};
-use crate::server::server_lines::verdict::{Holder, Holders};
+use crate::server_lines::inventory::{Inventory, NodeState};
+use crate::server_lines::report::{ServerList, server_name};
+use crate::server_lines::survey::{Answer, Survey};
+use crate::server_lines::verdict::{Holder, Holders};
 use zabkeeper_core::types::ClusterId;
 
 /// Why a node does not follow the leader of its ensemble, if old copies of directories serve it.
-pub(in crate::server::server_lines) fn describe_reset_ensemble(
+pub(in crate::server_lines) fn describe_reset_ensemble(
     own: &NodeState,
     survey: &Survey,
     paths: &ServerPaths,
@@ -81,7 +81,7 @@ pub(crate) fn describe_suspension(
 }
 
 /// What to do with a running node whose listed voters have moved on to another ensemble.
-pub(in crate::server::server_lines) fn describe_minority(
+pub(in crate::server_lines) fn describe_minority(
     own: &Inventory,
     servers: &ServerList,
     survey: &Survey,
@@ -99,7 +99,7 @@ pub(in crate::server::server_lines) fn describe_minority(
 
 /// A sole voter with `0.0.0.0` in its line may have taken its host from outdated lines. The ensemble
 /// of the listed voters then seems to have nothing to do with it, so only the operator can decide.
-pub(in crate::server::server_lines) fn describe_outdated_host(
+pub(in crate::server_lines) fn describe_outdated_host(
     own: &Inventory,
     servers: &ServerList,
     survey: &Survey,
@@ -150,7 +150,7 @@ pub(crate) fn describe_minority_recovery(
 }
 
 /// `None` unless a listed voter has the data of another ensemble.
-pub(in crate::server::server_lines) fn describe_other_ensembles(
+pub(in crate::server_lines) fn describe_other_ensembles(
     own: &Inventory,
     servers: &ServerList,
     survey: &Survey,

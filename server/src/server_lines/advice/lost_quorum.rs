@@ -1,15 +1,15 @@
 //! Says why the voters cannot elect a leader, and which server can recover the ensemble.
 
 use super::paths::ServerPaths;
-use crate::server::server_lines::planner::is_released;
-use crate::server::server_lines::report::{ServerLine, ServerList, Stage, server_name};
-use crate::server::server_lines::survey::{Answer, Survey};
+use crate::server_lines::planner::is_released;
+use crate::server_lines::report::{ServerLine, ServerList, Stage, server_name};
+use crate::server_lines::survey::{Answer, Survey};
 use zabkeeper_core::types::{ClusterId, Incarnation, NodeId};
 use zabkeeper_core::zab::{Member, Membership, Status};
 
 /// Why `members` cannot elect a leader, unless it is only that some are down. `own` is the status
 /// of this node, which has no leader.
-pub(in crate::server::server_lines) fn describe_lost_quorum(
+pub(in crate::server_lines) fn describe_lost_quorum(
     own: &Status,
     members: &Membership,
     survey: &Survey,

@@ -1,7 +1,7 @@
 //! Builds the commands that messages print for one server.
 
 use super::mounts::is_mount_point;
-use crate::server::server_lines::stored::UNCONFIRMED_FILE;
+use crate::server_lines::stored::UNCONFIRMED_FILE;
 use std::path::{Path, PathBuf};
 
 /// The files of a server, for commands that work as they are printed.

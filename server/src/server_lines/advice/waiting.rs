@@ -3,13 +3,13 @@
 use super::ensembles::describe_other_ensembles;
 use super::lost_quorum::describe_lost_quorum;
 use super::paths::ServerPaths;
-use crate::server::server_lines::inventory::{Inventory, Standing};
-use crate::server::server_lines::readiness::find_predecessor;
-use crate::server::server_lines::record::Record;
-use crate::server::server_lines::report::{ServerLine, ServerList, server_name};
-use crate::server::server_lines::standing::StoredMember;
-use crate::server::server_lines::survey::{Answer, Survey};
-use crate::server::server_lines::verdict::Obstacle;
+use crate::server_lines::inventory::{Inventory, Standing};
+use crate::server_lines::readiness::find_predecessor;
+use crate::server_lines::record::Record;
+use crate::server_lines::report::{ServerLine, ServerList, server_name};
+use crate::server_lines::standing::StoredMember;
+use crate::server_lines::survey::{Answer, Survey};
+use crate::server_lines::verdict::Obstacle;
 use zabkeeper_core::zab::{Member, MemberKind};
 
 pub(crate) fn describe_lost_data(paths: &ServerPaths) -> String {
@@ -180,7 +180,7 @@ pub(crate) fn describe_other_host(servers: &ServerList, survey: &Survey) -> Opti
     })
 }
 
-pub(in crate::server::server_lines) fn describe_missing_majority(servers: &ServerList) -> String {
+pub(in crate::server_lines) fn describe_missing_majority(servers: &ServerList) -> String {
     let count = servers.voters().count();
     format!(
         "the node has started with new lines server.N, so it serves no client until {} of these \

@@ -7,7 +7,7 @@ use super::machine::Disk;
 use super::restores::start_ensemble;
 use super::simulation::{Scenario, seeds, simulate_all};
 use super::world::{Checked, PlantedBug, STRANGER, TICKS_PER_SECOND, World};
-use crate::server::server_lines::report::Lines;
+use crate::server_lines::report::Lines;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use std::collections::BTreeSet;

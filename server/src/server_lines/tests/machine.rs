@@ -1,18 +1,17 @@
 //! The disk and the process of a simulated server. The process is a real replica.
 
-use crate::engine::published::{PublishedState, Readiness};
-use crate::recovery::RESTORE_POINT_FILE;
-use crate::server::server_lines::inventory::{Inventory, LastWrite, LogSummary, Usage};
-use crate::server::server_lines::poller::PollResults;
-use crate::server::server_lines::reconciler::Reconciler;
-use crate::server::server_lines::report::{Lines, Report, ServerList};
-use crate::server::server_lines::standing::StoredMember;
-use crate::server::server_lines::stored::{
+use crate::published::{PublishedState, Readiness};
+use crate::server_lines::inventory::{Inventory, LastWrite, LogSummary, Usage};
+use crate::server_lines::poller::PollResults;
+use crate::server_lines::reconciler::Reconciler;
+use crate::server_lines::report::{Lines, Report, ServerList};
+use crate::server_lines::standing::StoredMember;
+use crate::server_lines::stored::{
     HOST_FILE, PORTS_FILE, PROMISE_FILE, UNCONFIRMED_FILE, VOTERS_FILE,
 };
-use crate::server::server_lines::survey::Answer;
-use crate::server::takeover::own_host::OwnHost;
-use crate::server::takeover::startup::{DataDir, Startup};
+use crate::server_lines::survey::Answer;
+use crate::takeover::own_host::OwnHost;
+use crate::takeover::startup::{DataDir, Startup};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
@@ -28,6 +27,7 @@ use zabkeeper_core::zab::{
     Position, Record, RecoveredState, SUPPORTED_VERSIONS, SnapshotItem, Status,
 };
 use zabkeeper_core::{Action, Config, Event, Outputs, Replica, StateMachine, StateMachineApp};
+use zabkeeper_runtime_mio::recovery::parts::RESTORE_POINT_FILE;
 
 /// Few enough that a returning node sometimes needs a snapshot.
 const CHECKPOINT_ENTRIES: usize = 40;
@@ -302,6 +302,7 @@ pub(super) struct Process {
     pub(super) polled: BTreeSet<String>,
     pub(super) results: PollResults,
     pub(super) published: PublishedState,
+    pub(super) allowed_addresses: Option<BTreeSet<String>>,
     pub(super) report: Option<Box<Report>>,
     pub(super) awaits_majority: bool,
     /// True if the last action has changed the disk.
@@ -368,7 +369,7 @@ impl Machine {
             (None, None) => waiting_status(Incarnation::new(0)),
         };
         status.membership = status.membership.without_boot_tokens();
-        let has_moved = process.published.allowed_addresses.is_some();
+        let has_moved = process.allowed_addresses.is_some();
         let awaits_majority = process.awaits_majority;
         let report = Report { has_moved, awaits_majority, ..*process.report.clone()? };
         Some(Answer { status, report })

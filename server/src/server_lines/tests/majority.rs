@@ -6,8 +6,7 @@ use super::machine::{Disk, Process};
 use super::restores::{SIZES, start_ensemble};
 use super::simulation::{Scenario, seeds, simulate_all};
 use super::world::{Checked, Excuse, PlantedBug, STRANGER, TICKS_PER_SECOND, World};
-use crate::recovery::{RESTORE_POINT_FILE, RestorePoint};
-use crate::server::server_lines::survey::Answer;
+use crate::server_lines::survey::Answer;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use std::collections::BTreeSet;
@@ -15,6 +14,7 @@ use std::mem;
 use zabkeeper_core::Action;
 use zabkeeper_core::types::{ClusterId, Micros, Revision};
 use zabkeeper_core::zab::{Record, RoleStatus};
+use zabkeeper_runtime_mio::recovery::parts::{RESTORE_POINT_FILE, RestorePoint};
 
 const MAX_OUTAGE_TICKS: u32 = 10 * TICKS_PER_SECOND;
 const MAX_EVENTS: u32 = 14;

@@ -15,11 +15,11 @@ mod world;
 
 use super::record::config_with_members;
 use super::report::{Lines, ServerLine, ServerList};
-use crate::config::ServerConfig;
-use crate::server::takeover::decision::Directories;
+use crate::takeover::decision::Directories;
 use std::sync::Arc;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{Member, Membership};
+use zabkeeper_runtime_mio::config::ServerConfig;
 
 fn line(host: &str) -> ServerLine {
     ServerLine {

@@ -3,16 +3,16 @@
 use super::verdict::Other::{Elects, Empty, Serves, Silent};
 use super::verdict::{OTHER, survey};
 use super::{initial_config, line, lines};
-use crate::recovery::{EpochSummary, RestorePoint};
-use crate::server::server_lines::inventory::{Inventory, LogSummary, to_txid};
-use crate::server::server_lines::newer_data::{ListedLogs, must_suspend};
-use crate::server::server_lines::poller::{PollResult, PollResults};
-use crate::server::server_lines::report::{Report, ServerList, Stage};
-use crate::server::server_lines::survey::{Answer, Survey};
-use crate::server::server_lines::verdict::must_step_back;
+use crate::server_lines::inventory::{Inventory, LogSummary, to_txid};
+use crate::server_lines::newer_data::{ListedLogs, must_suspend};
+use crate::server_lines::poller::{PollResult, PollResults};
+use crate::server_lines::report::{Report, ServerList, Stage};
+use crate::server_lines::survey::{Answer, Survey};
+use crate::server_lines::verdict::must_step_back;
 use std::sync::Arc;
 use zabkeeper_core::types::{Epoch, Txid, WallTime};
 use zabkeeper_core::zab::{Entry, EntryBody, Log, LogBase, Membership, Position, RoleStatus};
+use zabkeeper_runtime_mio::recovery::parts::{EpochSummary, RestorePoint};
 
 pub(super) const OWN_LOG: LogSummary = LogSummary {
     cluster: 7,

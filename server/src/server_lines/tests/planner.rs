@@ -2,14 +2,12 @@
 
 use super::machine::waiting_status;
 use super::{initial_config, line, lines};
-use crate::server::server_lines::advice::{
-    ServerPaths, describe_differences, describe_lost_quorum,
-};
-use crate::server::server_lines::planner::{Planner, is_planned_role_change, is_planner_active};
-use crate::server::server_lines::readiness::{is_superseded, may_rejoin};
-use crate::server::server_lines::record::{Record, keep_lines};
-use crate::server::server_lines::report::{Lines, Report, ServerLine, ServerList, Stage};
-use crate::server::server_lines::survey::{Answer, Survey};
+use crate::server_lines::advice::{ServerPaths, describe_differences, describe_lost_quorum};
+use crate::server_lines::planner::{Planner, is_planned_role_change, is_planner_active};
+use crate::server_lines::readiness::{is_superseded, may_rejoin};
+use crate::server_lines::record::{Record, keep_lines};
+use crate::server_lines::report::{Lines, Report, ServerLine, ServerList, Stage};
+use crate::server_lines::survey::{Answer, Survey};
 use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -120,7 +118,7 @@ impl Ensemble {
         let change = changes.into_iter().next()?;
         let AdminRequest::Change(request) = &change.request else { panic!("{change:?}") };
         self.apply(request);
-        Some(change.text)
+        Some(change.kind.to_string())
     }
 
     /// Makes all changes, and returns those that do more than record the lines.

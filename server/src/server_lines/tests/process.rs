@@ -3,23 +3,25 @@
 use super::machine::{Disk, Machine, NodeData, Process, usage_of};
 use super::world::{Checked, Excuse, PlantedBug::*, STRANGER, TICKS_PER_SECOND, World};
 use super::{initial_config, line};
-use crate::engine::diagnostics::gate::ready_future_voters;
-use crate::server::server_lines::advice::ServerPaths;
-use crate::server::server_lines::effect::Effect;
-use crate::server::server_lines::inventory::{NodeState, Standing};
-use crate::server::server_lines::planner::{Planner, is_planned_change};
-use crate::server::server_lines::poller::{PollResult, PollResults};
-use crate::server::server_lines::reconciler::{self, Reconciler};
-use crate::server::server_lines::report::{DataSize, Position, ServerList, Stage, StoredData};
-use crate::server::server_lines::stored::{UNCONFIRMED_FILE, VOTERS_FILE};
-use crate::server::server_lines::survey::Answer;
-use crate::server::takeover::startup::{Action, Startup};
+use crate::server_lines::advice::ServerPaths;
+use crate::server_lines::change::ChangeKind;
+use crate::server_lines::effect::Effect;
+use crate::server_lines::inventory::{NodeState, Standing};
+use crate::server_lines::planner::{Planner, is_planned_change};
+use crate::server_lines::poller::{PollResult, PollResults};
+use crate::server_lines::reconciler;
+use crate::server_lines::reconciler::Reconciler;
+use crate::server_lines::report::{DataSize, Position, ServerList, Stage, StoredData};
+use crate::server_lines::stored::{UNCONFIRMED_FILE, VOTERS_FILE};
+use crate::server_lines::survey::Answer;
+use crate::takeover::startup::{Action, Startup};
 use rand::RngExt;
 use std::collections::BTreeSet;
 use std::mem;
 use zabkeeper_core::Event;
 use zabkeeper_core::types::{ChangeId, Incarnation};
 use zabkeeper_core::zab::{Addresses, AdminRequest, ChangeRequest, HaltReason, Probe, RoleStatus};
+use zabkeeper_runtime_mio::parts::ready_future_voters;
 
 impl World {
     /// Does nothing if the machine runs, or if its file lacks its own line.
@@ -161,7 +163,7 @@ impl World {
             Effect::SetReadiness(readiness) => process.published.readiness = readiness,
             Effect::AwaitMajority(awaits) => process.awaits_majority = awaits,
             Effect::AllowAddresses(_) if bug == Some(ContactsOldHosts) => {}
-            Effect::AllowAddresses(addresses) => process.published.allowed_addresses = addresses,
+            Effect::AllowAddresses(addresses) => process.allowed_addresses = addresses,
             Effect::Publish(report) => process.report = Some(report),
             Effect::Log(level, text) => {
                 log::log!(level, "tick {}, machine {id}: {text}", self.ticks)
@@ -340,7 +342,7 @@ impl World {
                 (Action::Redirect(members), _) => self.send(id, id, Event::Redirected(members)),
                 (Action::Submit(change), _) if !has_submitted => {
                     if self.submit(id, change.request.clone()) {
-                        self.accepted_changes.extend(change.text.split(' ').next().map(Into::into));
+                        self.accepted_changes.insert(verb_of(&change.kind).into());
                     } else {
                         let Process { reconciler, age, .. } = self.process(id);
                         reconciler.on_refused(*age, change, String::new());
@@ -402,7 +404,23 @@ impl World {
                 let id = ChangeId::new(members.list_digest().get() >> 16);
                 Some(AdminRequest::Change(ChangeRequest { id, base: members.version(), steps }))
             }
-            _ => Some(changes.find(|change| change.text.starts_with("setting"))?.request),
+            _ => Some(
+                changes.find(|change| matches!(change.kind, ChangeKind::SetAddresses(_)))?.request,
+            ),
         }
+    }
+}
+
+/// Groups the changes, for the check that a sweep has made each kind.
+const fn verb_of(kind: &ChangeKind) -> &'static str {
+    match kind {
+        ChangeKind::RecordNewLines | ChangeKind::RecordMatchingMembers => "recording",
+        ChangeKind::SetAddresses(_) => "setting",
+        ChangeKind::Replace(_) => "replacing",
+        ChangeKind::Add(_) => "adding",
+        ChangeKind::SetRoles { promoted, .. } if !promoted.is_empty() => "promoting",
+        ChangeKind::SetRoles { demoted, .. } if !demoted.is_empty() => "demoting",
+        ChangeKind::SetRoles { .. } => "removing",
+        ChangeKind::Cancel(..) => "cancelling",
     }
 }

@@ -5,14 +5,14 @@ use super::machine::{Disk, NodeData};
 use super::simulation::{Scenario, seeds, simulate_all};
 use super::world::{Checked, Excuse, PlantedBug, STRANGER, TICKS_PER_SECOND, World};
 use super::{initial_config, lines};
-use crate::recovery::{EpochSummary, RESTORE_POINT_FILE, RestorePoint};
-use crate::server::server_lines::report::ServerList;
+use crate::server_lines::report::ServerList;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use zabkeeper_core::types::{Epoch, Revision, Txid};
 use zabkeeper_core::zab::{JournalState, Position};
+use zabkeeper_runtime_mio::recovery::parts::{EpochSummary, RESTORE_POINT_FILE, RestorePoint};
 
 /// The operator reads the warnings at this interval, and follows one that has lasted that long.
 const READING_TICKS: u32 = 2 * TICKS_PER_SECOND;

@@ -4,8 +4,8 @@
 use super::machine::{Disk, Machine, Process};
 use super::world::{Checked, Excuse, PlantedBug, STRANGER, TEST_OFFSET, TICKS_PER_SECOND, World};
 use super::{line, lines};
-use crate::server::server_lines::record::Record;
-use crate::server::server_lines::report::{Lines, ServerLine};
+use crate::server_lines::record::Record;
+use crate::server_lines::report::{Lines, ServerLine};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};

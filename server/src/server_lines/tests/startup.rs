@@ -6,18 +6,18 @@ use super::newer_data::{OWN_LOG, restore_point};
 use super::verdict::Other::{self, Elects, Empty, Serves, Silent};
 use super::verdict::{OTHER, SINGLE, stored, survey};
 use super::{initial_config, lines};
-use crate::engine::published::Readiness;
-use crate::recovery::RestorePoint;
-use crate::server::server_lines::advice::ServerPaths;
-use crate::server::server_lines::effect::Effect;
-use crate::server::server_lines::inventory::{Inventory, Standing};
-use crate::server::server_lines::poller::{PollResult, PollResults};
-use crate::server::server_lines::report::{Lines, Report, ServerList, Stage};
-use crate::server::server_lines::standing::StoredMember;
-use crate::server::takeover::startup::{Action, DataDir, Startup};
+use crate::published::Readiness;
+use crate::server_lines::advice::ServerPaths;
+use crate::server_lines::effect::Effect;
+use crate::server_lines::inventory::{Inventory, Standing};
+use crate::server_lines::poller::{PollResult, PollResults};
+use crate::server_lines::report::{Lines, Report, ServerList, Stage};
+use crate::server_lines::standing::StoredMember;
+use crate::takeover::startup::{Action, DataDir, Startup};
 use std::time::Duration;
 use zabkeeper_core::types::{ClusterId, Incarnation};
 use zabkeeper_core::zab::ProbeReply;
+use zabkeeper_runtime_mio::recovery::parts::RestorePoint;
 
 const NEW_DIRECTORY: Incarnation = Incarnation::new(50);
 

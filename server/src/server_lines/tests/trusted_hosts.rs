@@ -1,16 +1,17 @@
 //! Which hosts of its ensemble a running node trusts.
 
 use super::{initial_config, line, lines};
-use crate::server::server_lines::report::{Report, ServerList, Stage};
-use crate::server::server_lines::survey::{Answer, Survey};
-use crate::server::server_lines::trusted_hosts::{EnsembleHosts, trust_lines, trust_members};
-use crate::tls::{NodeTls, TlsConfig};
+use crate::server_lines::report::{Report, ServerList, Stage};
+use crate::server_lines::survey::{Answer, Survey};
+use crate::server_lines::trusted_hosts::{EnsembleHosts, trust_lines, trust_members};
+use crate::tls::quorum_tls_config;
 use rcgen::{CertificateParams, KeyPair};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use zabkeeper_core::types::{ClusterId, Epoch, Incarnation, NodeId, Txid};
 use zabkeeper_core::zab::{Membership, RoleStatus, Status};
+use zabkeeper_runtime_mio::tls::{NodeTls, TlsConfig};
 use zabkeeper_zookeeper::zoo_cfg::{Properties, ZooConfig};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -67,7 +68,7 @@ fn quorum_tls(dir: &Path) -> NodeTls {
     );
     let properties = Properties::parse("zoo.cfg", text.as_bytes()).unwrap();
     let config = ZooConfig::with_unsupported_keys(properties, None).unwrap();
-    TlsConfig::from_zoo_cfg(&config, 1).unwrap().open().unwrap()
+    quorum_tls_config(&config, 1).unwrap().open().unwrap()
 }
 
 #[test]

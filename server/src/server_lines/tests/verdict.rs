@@ -1,12 +1,12 @@
 //! Single decisions about a directory with data.
 
 use super::{initial_config, line, lines};
-use crate::server::server_lines::advice::{describe_obstacle, describe_other_ensembles};
-use crate::server::server_lines::inventory::{Inventory, LastWrite, Standing};
-use crate::server::server_lines::report::{Lines, Report, ServerList, Stage};
-use crate::server::server_lines::standing::StoredMember;
-use crate::server::server_lines::survey::{Answer, Survey};
-use crate::server::server_lines::verdict::{Obstacle, Verdict, judge, must_step_back};
+use crate::server_lines::advice::{describe_obstacle, describe_other_ensembles};
+use crate::server_lines::inventory::{Inventory, LastWrite, Standing};
+use crate::server_lines::report::{Lines, Report, ServerList, Stage};
+use crate::server_lines::standing::StoredMember;
+use crate::server_lines::survey::{Answer, Survey};
+use crate::server_lines::verdict::{Obstacle, Verdict, judge, must_step_back};
 use std::sync::Arc;
 use zabkeeper_core::types::{Incarnation, NodeId};
 use zabkeeper_core::zab::{Member, Membership, RoleStatus, Status};

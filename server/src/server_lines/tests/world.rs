@@ -132,7 +132,7 @@ pub(super) struct World {
     pub(super) members: Option<Arc<Membership>>,
     pub(super) acknowledged: BTreeSet<u64>,
     pub(super) history: BTreeMap<Revision, Digest>,
-    /// The first word of each change that a leader has accepted.
+    /// The kinds of changes that a leader has accepted, and further events that a sweep must reach.
     pub(super) accepted_changes: BTreeSet<String>,
     /// Those without which this run would have failed.
     pub(super) excuses: BTreeSet<Excuse>,
@@ -262,7 +262,7 @@ impl World {
     pub(super) fn resolve(&self, from: u32, addr: &str) -> Option<u32> {
         let process = self.machines[&from].process.as_ref();
         let to = *self.hosts.get(addr.split_once(':')?.0)?;
-        let allowed = process.and_then(|process| process.published.allowed_addresses.as_ref());
+        let allowed = process.and_then(|process| process.allowed_addresses.as_ref());
         if allowed.is_some_and(|allowed| !allowed.contains(addr)) {
             return None;
         }

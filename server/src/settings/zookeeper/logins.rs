@@ -1,9 +1,9 @@
 //! The fields of `ZooKeeper` that say who must log in, how, and who passes all ACLs.
 
-use crate::config::error::{ConfigError, ConfigErrorKind};
-use crate::config::json::{JsonValue, ObjectFields};
 use crate::kerberos::KerberosConfig;
 use std::{fmt, io};
+use zabkeeper_runtime_mio::config::parts::{JsonValue, ObjectFields};
+use zabkeeper_runtime_mio::config::{ConfigError, ConfigErrorKind};
 use zabkeeper_tree::api::{AclScheme, ZkId};
 
 const KERBEROS_FIELDS: [&str; 5] =

@@ -5,14 +5,9 @@ mod tls;
 mod zoo_cfg;
 
 use super::admin::{AdminConfig, read_single_line, take_listen_address};
-use super::error::{ConfigError, ConfigErrorKind};
-use super::file::resolve_path_field;
-use super::json::{JsonValue, ObjectFields};
 use super::sasl_users::SaslUsersFile;
-use super::server::ServerConfig;
 use crate::kerberos::KerberosConfig;
-use crate::memory::default_budget_bytes;
-use crate::tls::{ClientAuth, ZooKeeperTlsConfig};
+use crate::tls::ZooKeeperTlsConfig;
 use logins::{
     SuperUsers, check_digest, take_kerberos, take_parsed_list, take_required_schemes,
     take_super_users,
@@ -23,6 +18,12 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use tls::{resolve_listener_files, take_listener};
 use zabkeeper_core::zab::Member;
+use zabkeeper_runtime_mio::config::ServerConfig;
+use zabkeeper_runtime_mio::config::parts::resolve_path_field;
+use zabkeeper_runtime_mio::config::parts::{JsonValue, ObjectFields};
+use zabkeeper_runtime_mio::config::{ConfigError, ConfigErrorKind};
+use zabkeeper_runtime_mio::parts::default_budget_bytes;
+use zabkeeper_runtime_mio::tls::ClientAuth;
 use zabkeeper_tree::api::{AccessName, AclScheme};
 use zabkeeper_tree::service::Limits;
 use zabkeeper_zookeeper::CodecConfig;
@@ -56,8 +57,8 @@ pub(crate) const MIN_WATCH_BYTES: usize = 1 << 20;
 /// The configuration of the port that speaks ZooKeeper's protocol.
 ///
 /// ```
-/// # use zabkeeper_runtime_mio::config::{ServerOptions, ZooKeeperConfig};
-/// fn with_zookeeper_port(options: ServerOptions) -> ServerOptions {
+/// # use zabkeeper_runtime_mio::config::{Settings, ZooKeeperConfig};
+/// fn with_zookeeper_port(options: Settings) -> Settings {
 ///     let mut zookeeper = ZooKeeperConfig::new("127.0.0.1:2181");
 ///     zookeeper.max_session_millis = 60_000;
 ///     options.with_zookeeper(zookeeper)
@@ -429,7 +430,7 @@ fn take_words(fields: &mut ObjectFields<'_>) -> Result<Option<Whitelist>, Config
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{ConfigOverrides, ServerOptions};
+    use crate::settings::{Settings, SettingsOverrides};
     use std::fs;
 
     const DIGEST: &str = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
@@ -440,8 +441,8 @@ mod tests {
     }
 
     fn parse(fields: &str) -> Result<Option<ZooKeeperConfig>, ConfigError> {
-        let options = ServerOptions::parse("file", &config_json_with(fields))?;
-        Ok(options.zookeeper().cloned())
+        let settings = Settings::parse("file", &config_json_with(fields))?;
+        Ok(settings.zookeeper().cloned())
     }
 
     #[test]
@@ -460,9 +461,9 @@ mod tests {
         fs::write(&path, config_json_with(fields)).unwrap();
         fs::write(dir.path().join("s"), format!("{DIGEST}\r\n")).unwrap();
         let overrides =
-            ConfigOverrides { zookeeper_addr: Some("b:9".into()), ..Default::default() };
-        let options = ServerOptions::load_with_overrides(&path, &overrides).unwrap();
-        let config = options.zookeeper().unwrap();
+            SettingsOverrides { zookeeper_addr: Some("b:9".into()), ..Default::default() };
+        let settings = Settings::load_with_overrides(&path, &overrides).unwrap();
+        let config = settings.zookeeper().unwrap();
         assert_eq!((config.addr.as_deref(), config.watch_bytes), (Some("b:9"), 2_000_000));
         assert_eq!(config.words.to_string(), "cons");
         let codec = config.codec_config().unwrap();

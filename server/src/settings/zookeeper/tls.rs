@@ -1,13 +1,14 @@
 //! The field `ZooKeeper.Tls` of a server's configuration file.
 
-use crate::config::admin::take_listen_address;
-use crate::config::error::{ConfigError, ConfigErrorKind};
-use crate::config::file::resolve_path_field;
-use crate::config::json::ObjectFields;
-use crate::config::tls::{RELOAD_MILLIS, take_path};
-use crate::tls::{ClientAuth, ZooKeeperTlsConfig};
+use crate::settings::admin::take_listen_address;
+use crate::tls::ZooKeeperTlsConfig;
 use std::path::Path;
 use std::time::Duration;
+use zabkeeper_runtime_mio::config::parts::ObjectFields;
+use zabkeeper_runtime_mio::config::parts::resolve_path_field;
+use zabkeeper_runtime_mio::config::parts::{RELOAD_MILLIS, take_path};
+use zabkeeper_runtime_mio::config::{ConfigError, ConfigErrorKind};
+use zabkeeper_runtime_mio::tls::ClientAuth;
 
 const KNOWN_FIELDS: [&str; 8] =
     ["Addr", "Cert", "Key", "Ca", "CertPasswordFile", "CaPasswordFile", "ClientAuth", "ReloadMs"];
@@ -72,7 +73,7 @@ pub(super) fn resolve_listener_files(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{ConfigOverrides, ServerOptions};
+    use crate::settings::{Settings, SettingsOverrides};
 
     fn config_json(tls: &str, other: &str) -> String {
         let host = r#"{"ElectionAddr": "a:1", "MessageAddr": "a:2", "RequestAddr": "a:3"}"#;
@@ -90,13 +91,13 @@ mod tests {
         let defaults = ZooKeeperTlsConfig::new("127.0.0.1:2281");
         let expected =
             ZooKeeperTlsConfig { cert, key, ca, client_auth: ClientAuth::Want, ..defaults };
-        let zookeeper = ServerOptions::load(&path).unwrap().zookeeper().cloned().unwrap();
+        let zookeeper = Settings::load(&path).unwrap().zookeeper().cloned().unwrap();
         assert_eq!((zookeeper.addr, zookeeper.tls), (None, Some(expected)));
 
         let overrides =
-            ConfigOverrides { zookeeper_tls_addr: Some("b:9".into()), ..Default::default() };
-        let options = ServerOptions::load_with_overrides(&path, &overrides).unwrap();
-        assert_eq!(options.zookeeper().unwrap().tls.as_ref().unwrap().addr, "b:9");
+            SettingsOverrides { zookeeper_tls_addr: Some("b:9".into()), ..Default::default() };
+        let settings = Settings::load_with_overrides(&path, &overrides).unwrap();
+        assert_eq!(settings.zookeeper().unwrap().tls.as_ref().unwrap().addr, "b:9");
     }
 
     #[test]
@@ -111,7 +112,7 @@ mod tests {
             (r#""Addr": 5, "ClientAuth": "yes""#, "", "ZooKeeper.Tls.ClientAuth", "need, want"),
             (r#""Addr": 5, "Key": "-----BEGIN x""#, "", "ZooKeeper.Tls.Key", "not its content"),
         ] {
-            let error = ServerOptions::parse("file", &config_json(fields, other)).unwrap_err();
+            let error = Settings::parse("file", &config_json(fields, other)).unwrap_err();
             assert_eq!(error.field(), field, "{error}");
             assert!(error.to_string().contains(remedy), "{error}");
         }

@@ -5,18 +5,16 @@ mod stored_data;
 
 use super::decision::{self, Directories, Takeover};
 use super::own_host::OwnHost;
-use crate::engine::published::{Readiness, StartupResult};
-use crate::recovery::{RESTORE_POINT_FILE, RestorePoint};
-use crate::server::server_lines::advice::{self, ServerPaths};
-use crate::server::server_lines::effect::Effect;
-use crate::server::server_lines::inventory::{Inventory, Standing};
-use crate::server::server_lines::poller::PollResults;
-use crate::server::server_lines::report::{
-    Ballot, DataSize, Report, ServerList, Stage, StoredData,
-};
-use crate::server::server_lines::standing::StoredMember;
-use crate::server::server_lines::stored;
-use crate::server::server_lines::survey::{Answer, Survey};
+use crate::published::{Readiness, StartupResult};
+use crate::server_lines::advice;
+use crate::server_lines::advice::ServerPaths;
+use crate::server_lines::effect::Effect;
+use crate::server_lines::inventory::{Inventory, Standing};
+use crate::server_lines::poller::PollResults;
+use crate::server_lines::report::{Ballot, DataSize, Report, ServerList, Stage, StoredData};
+use crate::server_lines::standing::StoredMember;
+use crate::server_lines::stored;
+use crate::server_lines::survey::{Answer, Survey};
 use log::Level;
 use serde_json::json;
 use std::collections::{BTreeSet, VecDeque};
@@ -25,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use zabkeeper_core::types::{ClusterId, Incarnation, Version};
 use zabkeeper_core::zab::{Addresses, Membership, Status};
+use zabkeeper_runtime_mio::recovery::parts::{RESTORE_POINT_FILE, RestorePoint};
 
 const MIN_LOG_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_LOG_INTERVAL: Duration = Duration::from_secs(30);

@@ -1,12 +1,12 @@
 //! Decides whether a server answers `imok` before its node runs.
 
 use super::{Action, Content, Startup};
-use crate::engine::published::Readiness;
-use crate::server::server_lines::effect::Effect;
-use crate::server::server_lines::poller::{PollResult, PollResults};
-use crate::server::server_lines::readiness::replaces_voter;
-use crate::server::server_lines::report::server_name;
-use crate::server::server_lines::survey::{Answer, Survey};
+use crate::published::Readiness;
+use crate::server_lines::effect::Effect;
+use crate::server_lines::poller::{PollResult, PollResults};
+use crate::server_lines::readiness::replaces_voter;
+use crate::server_lines::report::server_name;
+use crate::server_lines::survey::{Answer, Survey};
 use std::time::Duration;
 use zabkeeper_core::types::Incarnation;
 use zabkeeper_core::zab::{Probe, SenderRecord};

@@ -1,15 +1,15 @@
 //! Compares the data of a member with that of the listed servers, before its node starts.
 
 use super::{Action, Phase, Startup, Successor};
-use crate::server::server_lines::advice;
-use crate::server::server_lines::effect::Effect;
-use crate::server::server_lines::inventory::{Inventory, LogSummary, Standing, to_txid};
-use crate::server::server_lines::newer_data::{ListedLogs, must_suspend, suspending_voters};
-use crate::server::server_lines::poller::PollResults;
-use crate::server::server_lines::report::Stage;
-use crate::server::server_lines::stored::UNCONFIRMED_FILE;
-use crate::server::server_lines::survey::{Answer, Survey};
-use crate::server::server_lines::verdict::{Obstacle, Verdict, judge};
+use crate::server_lines::advice;
+use crate::server_lines::effect::Effect;
+use crate::server_lines::inventory::{Inventory, LogSummary, Standing, to_txid};
+use crate::server_lines::newer_data::{ListedLogs, must_suspend, suspending_voters};
+use crate::server_lines::poller::PollResults;
+use crate::server_lines::report::Stage;
+use crate::server_lines::stored::UNCONFIRMED_FILE;
+use crate::server_lines::survey::{Answer, Survey};
+use crate::server_lines::verdict::{Obstacle, Verdict, judge};
 use serde_json::json;
 use std::time::Duration;
 

@@ -5,13 +5,13 @@ use super::error::StoreProblem;
 use super::format::{BinaryFormat, detect};
 use super::readers;
 use super::settings::StoreSettings;
-use crate::tls::error::TlsError;
 use rustls::pki_types::PrivateKeyDer;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use zabkeeper_client::parts::tls::{TlsFile, TlsFileError};
+use zabkeeper_runtime_mio::tls::TlsError;
 
 const ENCRYPTED_KEY_START: &str = "-----BEGIN ENCRYPTED PRIVATE KEY-----";
 

@@ -1,8 +1,8 @@
 //! The reasons why a store cannot be used.
 
 use super::settings::{MAX_PASSWORD_BYTES, MAX_ROUNDS, MAX_STORE_BYTES, StoreSettings};
-use crate::tls::error::TlsError;
 use std::path::{Path, PathBuf};
+use zabkeeper_runtime_mio::tls::TlsError;
 
 const CONVERT: &str =
     "keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12 -deststoretype PKCS12";

@@ -3,12 +3,12 @@
 use super::contents::StoreContents;
 use super::error::StoreProblem;
 use super::settings::{MAX_PASSWORD_BYTES, MAX_STORE_BYTES, StoreSettings};
-use crate::tls::error::TlsError;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fmt, io};
+use zabkeeper_runtime_mio::tls::TlsError;
 use zabkeeper_zookeeper::zoo_cfg::JavaStore;
 
 /// The password of a store and of its key.

@@ -1,11 +1,11 @@
 //! Decides which certificates the listener accepts, and what they prove to the node.
 
-use crate::tls::error::{describe_refusal, refuse_certificate};
-use crate::tls::trust::{CaTrust, Trust};
-use crate::tls::verifiers::{TrustPolicy, Verdict};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, DistinguishedName};
 use std::sync::Arc;
+use zabkeeper_runtime_mio::tls::parts::CaTrust;
+use zabkeeper_runtime_mio::tls::parts::{TrustPolicy, Verdict};
+use zabkeeper_runtime_mio::tls::parts::{describe_refusal, refuse_certificate};
 use zabkeeper_tree::api::VerifiedIdentity;
 
 pub(super) use crate::tls::own_trust::{CA_FIELD, OwnTrust};
@@ -14,21 +14,15 @@ pub(super) use crate::tls::own_trust::{CA_FIELD, OwnTrust};
 #[derive(Debug)]
 pub(super) struct ClientTrust {
     pub(super) own: Option<Arc<OwnTrust>>,
-    pub(super) node: Option<Arc<Trust>>,
-}
-
-impl ClientTrust {
     /// The trust store of `ssl.quorum.*` says nothing about clients, so it does not count here.
-    fn node(&self) -> Option<&CaTrust> {
-        self.node.as_deref().and_then(Trust::as_cas)
-    }
+    pub(super) node: Option<Arc<CaTrust>>,
 }
 
 impl TrustPolicy for ClientTrust {
     /// The names in a certificate count only if the node trusts it too. Otherwise, the listener's
     /// CA could issue users and admins.
     fn identify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verdict {
-        let identify_for_node = || match self.node() {
+        let identify_for_node = || match self.node.as_deref() {
             Some(node) => node.identify(chain, now),
             None => Err(CertificateError::UnknownIssuer.into()),
         };
@@ -37,7 +31,7 @@ impl TrustPolicy for ClientTrust {
         identify_for_node().or_else(|error| {
             // A client must not lose its user, and gain `ZooKeeper.User`, by omitting a part of
             // its chain.
-            if self.node().is_some_and(|node| node.names_user_or_node(chain)) {
+            if self.node.as_deref().is_some_and(|node| node.names_user_or_node(chain)) {
                 return Err(refuse_certificate(format!(
                     "its certificate names a user or a node of this ensemble, so the node's Tls \
                      must accept it too: {}",
@@ -49,9 +43,9 @@ impl TrustPolicy for ClientTrust {
     }
 
     fn ca_names(&self) -> &[DistinguishedName] {
-        match (&self.own, self.node()) {
+        match (&self.own, self.node.as_deref()) {
             (Some(own), _) => &own.ca_names,
-            (None, Some(node)) => &node.all_ca_names,
+            (None, Some(node)) => node.all_ca_names(),
             (None, None) => &[],
         }
     }

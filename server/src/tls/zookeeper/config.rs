@@ -1,9 +1,9 @@
 //! The values of the field `ZooKeeper.Tls` in a configuration file.
 
 use crate::tls::key_store::{KeyStore, StorePassword, StoreSettings};
-use crate::tls::listener::ClientAuth;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use zabkeeper_runtime_mio::tls::ClientAuth;
 use zabkeeper_zookeeper::zoo_cfg::TlsPort;
 
 pub(super) const CERT_SETTINGS: StoreSettings =

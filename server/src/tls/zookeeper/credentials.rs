@@ -3,20 +3,20 @@
 use super::client_trust::{CA_FIELD, OwnTrust};
 use super::config::{CERT_SETTINGS, ListenerStores, ZooKeeperTlsConfig};
 use super::refused_clients::RefusedClients;
-use crate::tls::config::TlsConfig;
-use crate::tls::credentials::CredentialFiles;
-use crate::tls::error::TlsError;
 use crate::tls::holder::CertificateHolder;
 use crate::tls::key_store::{KeyAndChain, KeyStore, StoreContents};
-use crate::tls::lifetime::{Deadline, describe_remaining};
-use crate::tls::listener::ClientAuth;
-use crate::tls::names::{RESERVED_SUFFIX, quote};
-use crate::tls::trust::unix_time;
 use rustls::sign::CertifiedKey;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use zabkeeper_client::parts::tls::{CertificateInfo, TlsFile};
+use zabkeeper_runtime_mio::tls::ClientAuth;
+use zabkeeper_runtime_mio::tls::TlsConfig;
+use zabkeeper_runtime_mio::tls::TlsError;
+use zabkeeper_runtime_mio::tls::parts::PemIdentity;
+use zabkeeper_runtime_mio::tls::parts::unix_time;
+use zabkeeper_runtime_mio::tls::parts::{Deadline, describe_remaining};
+use zabkeeper_runtime_mio::tls::parts::{RESERVED_SUFFIX, quote};
 
 const CERT_FIELD: &str = CERT_SETTINGS.location;
 const KEY_FIELD: &str = "ZooKeeper.Tls.Key";
@@ -59,7 +59,7 @@ impl ListenerFiles {
     pub(super) fn read(
         config: &ZooKeeperTlsConfig,
         stores: &ListenerStores,
-        node: Option<&CredentialFiles>,
+        node: Option<&PemIdentity>,
     ) -> Result<Self, TlsError> {
         let read = |field, path: &Path| TlsFile::read(path).map_err(|it| TlsError::new(field, it));
         let identity = match (&stores.key, &config.cert, &config.key, node) {
@@ -172,12 +172,8 @@ impl ZooKeeperTlsConfig {
     /// Checks the files as a start does, and describes the listener's certificate. `node` is the
     /// node's TLS configuration, if it has one.
     pub fn check(&self, node: Option<&TlsConfig>) -> Result<ZooKeeperCertificate, TlsError> {
-        let node = node.map(TlsConfig::load).transpose()?;
-        let files = ListenerFiles::read(
-            self,
-            &self.stores(),
-            node.as_ref().and_then(|node| node.files.as_pem()),
-        )?;
+        let node = node.map(TlsConfig::check_pem_identity).transpose()?.flatten();
+        let files = ListenerFiles::read(self, &self.stores(), node.as_ref())?;
         Ok(ListenerCredentials::new(files, self)?.summary)
     }
 }

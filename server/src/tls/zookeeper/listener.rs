@@ -3,18 +3,22 @@
 use super::client_trust::ClientTrust;
 use super::config::{ListenerStores, ZooKeeperTlsConfig};
 use super::credentials::{ListenerCredentials, ListenerFiles, ZooKeeperCertificate};
-use crate::reload::{ReloadFailures, Reminder, spawn_reloader};
-use crate::tls::error::TlsError;
-use crate::tls::listener::{ClientAuth, Listener};
-use crate::tls::node::NodeTls;
-use crate::tls::settings::{DEFAULT_RELOAD_INTERVAL, MIN_RELOAD_INTERVAL};
-use crate::tls::verifiers::{TrustPolicy, Verdict};
+use super::refusal::{PLAIN_TEXT_REFUSAL, describe_refusal};
+use super::subject::x509_id;
 use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use std::{fmt, io};
+use zabkeeper_runtime_mio::parts::{ReloadFailures, Reminder, spawn_reloader};
+use zabkeeper_runtime_mio::tls::ClientAuth;
+use zabkeeper_runtime_mio::tls::NodeTls;
+use zabkeeper_runtime_mio::tls::TlsError;
+use zabkeeper_runtime_mio::tls::parts::Listener;
+use zabkeeper_runtime_mio::tls::parts::ListenerTls;
+use zabkeeper_runtime_mio::tls::parts::{DEFAULT_RELOAD_INTERVAL, MIN_RELOAD_INTERVAL};
+use zabkeeper_runtime_mio::tls::parts::{TrustPolicy, Verdict};
 
 /// The TLS state of the listener, which the event loop and other threads share.
 #[derive(Clone)]
@@ -116,34 +120,12 @@ impl ZooKeeperTls {
         self.0.config.has_port_unification
     }
 
-    /// Changes with the files of the listener and of the node, and when a CA of the listener expires.
-    pub(crate) fn generation(&self) -> u64 {
-        let node_generation = self.0.node.as_ref().map_or(0, NodeTls::generation);
-        self.0.generation.load(Ordering::Acquire) + node_generation
-    }
-
-    /// Changes after each attempt to reload.
-    pub(crate) fn check_count(&self) -> u64 {
-        self.0.check_count.load(Ordering::Acquire)
-    }
-
     pub(crate) fn reload_failures(&self) -> &ReloadFailures {
         &self.0.reload_failures
     }
 
-    pub(in crate::tls) fn identify(&self, chain: &[CertificateDer<'_>]) -> Verdict {
-        self.trust(&self.credentials()).identify(chain, UnixTime::now())
-    }
-
-    /// The configuration for one handshake. Sessions are not resumed, so it has no lasting state.
-    pub(in crate::tls) fn accept_config(&self) -> Result<Arc<ServerConfig>, rustls::Error> {
-        let credentials = self.credentials();
-        Listener::ZooKeeper(self.client_auth())
-            .accept_config(&credentials.certified_key, self.trust(&credentials))
-    }
-
     fn trust(&self, credentials: &ListenerCredentials) -> ClientTrust {
-        let node = self.0.node.as_ref().map(|node| Arc::clone(&node.credentials().trust));
+        let node = self.0.node.as_ref().and_then(NodeTls::ca_trust);
         ClientTrust { own: credentials.own_trust.clone(), node }
     }
 
@@ -152,9 +134,55 @@ impl ZooKeeperTls {
     }
 }
 
+impl ListenerTls for ZooKeeperTls {
+    /// Sessions are not resumed, so the configuration has no lasting state.
+    fn accept_config(&self) -> Result<Arc<ServerConfig>, rustls::Error> {
+        let credentials = self.credentials();
+        Listener::Frontend(self.client_auth())
+            .accept_config(&credentials.certified_key, self.trust(&credentials))
+    }
+
+    fn identify(&self, chain: &[CertificateDer<'_>]) -> Verdict {
+        self.trust(&self.credentials()).identify(chain, UnixTime::now())
+    }
+
+    fn subject(&self, certificate: &CertificateDer<'_>) -> Result<String, &'static str> {
+        x509_id(certificate)
+    }
+
+    /// Changes with the files of the listener and of the node, and when a CA of the listener expires.
+    fn generation(&self) -> u64 {
+        let node_generation = self.0.node.as_ref().map_or(0, NodeTls::generation);
+        self.0.generation.load(Ordering::Acquire) + node_generation
+    }
+
+    /// Changes after each attempt to reload.
+    fn check_count(&self) -> u64 {
+        self.0.check_count.load(Ordering::Acquire)
+    }
+
+    fn failed_reloads(&self) -> u64 {
+        self.0.reload_failures.count()
+    }
+
+    fn describe_refusal(&self, error: &rustls::Error) -> String {
+        describe_refusal(error)
+    }
+
+    fn describe_plain_text(&self) -> &'static str {
+        PLAIN_TEXT_REFUSAL
+    }
+}
+
+impl fmt::Debug for ZooKeeperTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ZooKeeperTls").finish_non_exhaustive()
+    }
+}
+
 impl ListenerShared {
     fn reload_interval(&self) -> Duration {
-        let of_node = || self.node.as_ref().map(|node| node.credentials().reload_interval);
+        let of_node = || self.node.as_ref().map(NodeTls::reload_interval);
         let interval = self.config.reload_interval.or_else(of_node);
         interval.unwrap_or(DEFAULT_RELOAD_INTERVAL).max(MIN_RELOAD_INTERVAL)
     }
@@ -165,6 +193,5 @@ fn read_files(
     stores: &ListenerStores,
     node: Option<&NodeTls>,
 ) -> Result<ListenerFiles, TlsError> {
-    let node = node.map(NodeTls::credentials);
-    ListenerFiles::read(config, stores, node.as_ref().and_then(|node| node.files.as_pem()))
+    ListenerFiles::read(config, stores, node.and_then(NodeTls::pem_identity).as_ref())
 }

@@ -13,5 +13,3 @@ pub(crate) use config::ListenerStores;
 pub use config::ZooKeeperTlsConfig;
 pub use credentials::ZooKeeperCertificate;
 pub(crate) use listener::ZooKeeperTls;
-pub(super) use refusal::{PLAIN_TEXT_REFUSAL, describe_refusal};
-pub(super) use subject::x509_id;

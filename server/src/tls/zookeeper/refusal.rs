@@ -1,7 +1,7 @@
 //! The causes and remedies of refused connections, in the terms of ZooKeeper's clients.
 
-use crate::tls::error::describe_refusal_with_tls12;
 use rustls::{AlertDescription, CertificateError, Error};
+use zabkeeper_runtime_mio::tls::parts::describe_refusal_with_tls12;
 
 pub(crate) const PLAIN_TEXT_REFUSAL: &str = "it sends plain text to the TLS listener; turn TLS on \
     in the client (zookeeper.client.secure=true in Java, use_ssl=True in kazoo), or connect to \

@@ -1,7 +1,5 @@
 //! Finds out from the listener's own files which clients only Java would admit.
 
-use crate::tls::lifetime::Deadline;
-use crate::tls::verifiers::{MIN_RSA_KEY_BITS, check_supported, significant_bits};
 use rustls::pki_types::CertificateDer;
 use x509_parser::oid_registry::{
     OID_PKCS1_RSASSAPSS, OID_PKCS1_SHA1WITHRSA, OID_SIG_ECDSA_WITH_SHA512,
@@ -9,6 +7,8 @@ use x509_parser::oid_registry::{
 use x509_parser::parse_x509_certificate;
 use x509_parser::public_key::PublicKey;
 use zabkeeper_client::parts::tls::CertificateInfo;
+use zabkeeper_runtime_mio::tls::parts::Deadline;
+use zabkeeper_runtime_mio::tls::parts::{MIN_RSA_KEY_BITS, check_supported, significant_bits};
 
 const MAX_CURVE_BITS: usize = 384;
 /// Java's own trust store has more than a hundred entries.
@@ -91,8 +91,8 @@ fn has_doubtful_signature(der: &CertificateDer<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tls::trust::unix_time;
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
+    use zabkeeper_runtime_mio::tls::parts::unix_time;
 
     fn entry(is_ca: bool, last_year: i32) -> (CertificateDer<'static>, CertificateInfo) {
         let mut params = CertificateParams::default();

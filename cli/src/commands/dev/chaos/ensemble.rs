@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
+use zabkeeper_client::{Client, Options};
 use zabkeeper_core::types::SessionId;
-use zabkeeper_runtime_mio::client::{Client, Options};
 
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 use std::fmt;
 use zabkeeper_core::types::SessionId;
-use zabkeeper_runtime_mio::formats::session_id::parse_session_id;
+use zabkeeper_server::formats::session_id::parse_session_id;
 use zabkeeper_tree::api::Path;
 
 pub(super) const DEFAULT_RATE: f64 = 0.02;

@@ -16,10 +16,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_runtime_mio::backup::stage_imported_tree;
-use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions};
-use zabkeeper_runtime_mio::server::StartError;
-use zabkeeper_runtime_mio::server::takeover::{
+use zabkeeper_runtime_mio::config::ServerConfig;
+use zabkeeper_server::StartError;
+use zabkeeper_server::backup::stage_imported_tree;
+use zabkeeper_server::settings::Settings;
+use zabkeeper_server::takeover::{
     DataSize, Position, StoredData, ZooKeeperFiles, has_promised_empty_ensemble,
 };
 use zabkeeper_tree::store::ImportedTree;
@@ -73,14 +74,14 @@ impl Conversion {
 }
 
 impl LocalFiles {
-    pub(crate) fn of(server: &ReplacedServer, options: &ServerOptions) -> Self {
+    pub(crate) fn of(server: &ReplacedServer, settings: &Settings) -> Self {
         let layout = &server.layout;
         Self {
             data_dir: layout.data_dir.clone(),
             log_dir: layout.log_dir.clone(),
-            node_dir: options.node().data_dir.clone(),
+            node_dir: settings.node().data_dir.clone(),
             empty_start: layout.empty_start.clone(),
-            limits: NodeLimits::of(options),
+            limits: NodeLimits::of(settings),
             scanned: None,
         }
     }

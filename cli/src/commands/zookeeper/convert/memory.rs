@@ -5,7 +5,8 @@
 
 use std::fs;
 use std::io::{self, Read};
-use zabkeeper_runtime_mio::server::{available_memory_bytes, used_memory_bytes};
+use zabkeeper_runtime_mio::parts::available_memory_bytes;
+use zabkeeper_runtime_mio::parts::used_memory_bytes;
 use zabkeeper_zookeeper::data_tree::DataTree;
 use zabkeeper_zookeeper::files::{FileError, FileOpener, Problem};
 

@@ -5,8 +5,10 @@ use serde::Serialize;
 use std::io::{self, Write};
 use std::path::Path;
 use zabkeeper_core::zab::Limits;
-use zabkeeper_runtime_mio::config::{NetLimits, ServerOptions};
-use zabkeeper_runtime_mio::server::{ClientLimits, max_tree_bytes};
+use zabkeeper_runtime_mio::config::NetLimits;
+use zabkeeper_runtime_mio::parts::max_tree_bytes;
+use zabkeeper_server::ClientLimits;
+use zabkeeper_server::settings::Settings;
 
 const BYTES_PER_MEGABYTE: usize = 1_000_000;
 
@@ -30,12 +32,12 @@ impl Default for NodeLimits {
 }
 
 impl NodeLimits {
-    pub(super) fn of(options: &ServerOptions) -> Self {
-        let node = options.node();
+    pub(super) fn of(settings: &Settings) -> Self {
+        let node = settings.node();
         Self {
-            net: NetLimits { clients: ClientLimits::of(options).connections, ..node.net.clone() },
-            list_bytes: ClientLimits::max_list_bytes(Some(options)),
-            tree_bytes: max_tree_bytes(&node.core.limits, options.storage_engine()),
+            net: NetLimits { clients: ClientLimits::of(settings).connections, ..node.net.clone() },
+            list_bytes: ClientLimits::max_list_bytes(Some(settings)),
+            tree_bytes: max_tree_bytes(&node.core.limits, settings.options().storage_engine()),
         }
     }
 }

@@ -10,7 +10,7 @@ use std::fs;
 use std::io::{BufReader, Seek};
 use std::path::{Path, PathBuf};
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_runtime_mio::backup::{BackupReader, load_tree, write_imported_tree};
+use zabkeeper_server::backup::{BackupReader, load_tree, write_imported_tree};
 use zabkeeper_tree::store::{ImportedTree, Store};
 
 /// The backup, which has no name until it is committed.

@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use x509_parser::prelude::{X509Certificate, X509Version};
-use zabkeeper_runtime_mio::client::parts::tls::CertificateInfo;
+use zabkeeper_client::parts::tls::CertificateInfo;
 
 #[derive(Debug)]
 pub(super) struct ServerTrust {
@@ -160,7 +160,7 @@ mod tests {
     use rcgen::{
         BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd,
     };
-    use zabkeeper_runtime_mio::client::parts::tls::provider;
+    use zabkeeper_client::parts::tls::provider;
 
     fn params(common_name: &str, names: &[&str]) -> CertificateParams {
         let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();

@@ -10,7 +10,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
-use zabkeeper_runtime_mio::client::parts::tls::{TlsFile, load_key};
+use zabkeeper_client::parts::tls::{TlsFile, load_key};
 
 /// A system's bundle of all public CAs has a few hundred KiB.
 const MAX_PEM_BYTES: u64 = 16 << 20;

@@ -9,7 +9,7 @@ use crate::support::{Port, SLOW_JOURNAL, TestEnsemble, TestNode};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use serde_json::{Value, json};
 use std::fs;
-use zabkeeper_runtime_mio::recorder::History;
+use zabkeeper_server::recorder::History;
 
 const MIB: u64 = 1 << 20;
 

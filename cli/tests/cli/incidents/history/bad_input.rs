@@ -13,8 +13,8 @@ use std::path::Path;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::{Digest, Epoch, Payload, Revision, Txid, WallTime};
 use zabkeeper_core::zab::{Entry, EntryBody, Position};
-use zabkeeper_runtime_mio::backup::write_tree;
-use zabkeeper_runtime_mio::recorder::{LogEncoder, Mark, base_path, log_path};
+use zabkeeper_server::backup::write_tree;
+use zabkeeper_server::recorder::{LogEncoder, Mark, base_path, log_path};
 use zabkeeper_tree::api::Command;
 use zabkeeper_tree::store::Store;
 

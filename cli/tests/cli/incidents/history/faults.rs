@@ -15,7 +15,7 @@ use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::PathBuf;
 use std::process::Command;
 use zabkeeper_client::{Operations, Status};
-use zabkeeper_runtime_mio::backup::{BackupReader, read_keys};
+use zabkeeper_server::backup::{BackupReader, read_keys};
 
 /// Leaves the newest log as a power cut may: its end is missing, or was never written.
 fn tear_log(node: &TestNode, zeros: usize) {

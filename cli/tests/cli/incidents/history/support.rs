@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use zabkeeper_client::{Client, Operations};
-use zabkeeper_runtime_mio::recorder::History;
+use zabkeeper_server::recorder::History;
 
 pub(super) fn recording() -> Value {
     json!({"History": {"Hours": 24}})

@@ -7,7 +7,7 @@ use crate::zookeeper_client::{ZkClient, create_request, set_request};
 use std::assert_matches;
 use std::fs::File;
 use std::io::BufReader;
-use zabkeeper_runtime_mio::backup::{BackupReader, load_tree};
+use zabkeeper_server::backup::{BackupReader, load_tree};
 use zabkeeper_tree::api::{Acl, Command, Path, Permissions, UndeleteAction, UndeleteKey};
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response};
 

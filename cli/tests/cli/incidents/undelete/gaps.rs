@@ -10,7 +10,7 @@ use serde_json::json;
 use std::time::Duration;
 use std::{fs, thread};
 use zabkeeper_client::Operations;
-use zabkeeper_runtime_mio::recorder::History;
+use zabkeeper_server::recorder::History;
 use zabkeeper_zookeeper::client::Request;
 
 /// Longer than the pause that separates the deletions of different senders.

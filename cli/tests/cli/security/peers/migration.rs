@@ -6,7 +6,7 @@ use crate::cli_support::wait_until;
 use crate::support::{Port, TestEnsemble};
 use std::fs;
 use std::time::{Duration, Instant};
-use zabkeeper_runtime_mio::certs::{Authority, Validity};
+use zabkeeper_server::certs::{Authority, Validity};
 
 const ELECTIONS: &str = r#"events_total{event="looking"}"#;
 const VOTES_OF_STRANGERS: &str = r#"events_total{event="stranger_vote"}"#;

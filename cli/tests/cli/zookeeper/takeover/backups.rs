@@ -8,7 +8,7 @@ use super::restores::{
 };
 use crate::cli_support::wait_until;
 use crate::security::certificates::Certificates;
-use zabkeeper_runtime_mio::server::takeover::ServerPaths;
+use zabkeeper_server::takeover::ServerPaths;
 
 const SUSPENDED: &str = "restored data stays unused";
 

@@ -10,7 +10,7 @@ use std::fs;
 pub(crate) const PASSWORD: &str = "store-secret";
 
 pub(crate) fn store(name: &str) -> Vec<u8> {
-    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../runtime-mio/tests/key_stores");
+    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../server/tests/key_stores");
     fs::read(format!("{dir}/{name}")).unwrap()
 }
 

@@ -16,7 +16,7 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 use zabkeeper_client::parts::tls::provider;
-use zabkeeper_runtime_mio::certs::Credentials;
+use zabkeeper_server::certs::Credentials;
 
 pub(crate) type TlsStream = StreamOwned<ClientConnection, TcpStream>;
 

@@ -9,7 +9,7 @@ use crate::zookeeper_client::{ZkClient, create_request, set_request};
 use rustls::version::TLS12;
 use serde_json::{Value, json};
 use std::assert_matches;
-use zabkeeper_runtime_mio::certs::{Authority, Validity};
+use zabkeeper_server::certs::{Authority, Validity};
 use zabkeeper_tree::api::{Permissions, ZkError};
 use zabkeeper_zookeeper::client::{AclItem, Create, CreateFlags, Request, Response};
 

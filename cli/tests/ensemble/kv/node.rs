@@ -4,7 +4,7 @@ use tempfile::TempDir;
 use zabkeeper_core::types::{Micros, NodeId};
 use zabkeeper_core::zab::{Member, Membership};
 use zabkeeper_runtime_mio::config::ServerOptions;
-use zabkeeper_runtime_mio::server::{Server, Sockets};
+use zabkeeper_server::{Server, Sockets};
 
 /// An ensemble of one node in this process. Dropping it stops the node, and deletes its data.
 pub(crate) struct TestNode {
@@ -30,7 +30,7 @@ impl TestNode {
         let timeouts = &mut options.node_mut().core.timeouts;
         timeouts.init = Micros::millis(10_000);
         timeouts.disk = Micros::millis(30_000);
-        let server = Server::start_bound(options, sockets).unwrap();
+        let server = Server::start_bound(options.into(), sockets).unwrap();
         Self { endpoint, _server: server, _data_dir: data_dir }
     }
 }

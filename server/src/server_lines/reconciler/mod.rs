@@ -3,35 +3,44 @@
 //! It asks the other servers while the node leads, has no leader, or is starting. Each such node
 //! plans and reports, but only the leader makes the changes. Other voters only look for a successor.
 
+mod address_move;
+mod planned_changes;
+mod readiness_tracker;
+mod warnings;
+
 use super::advice::{
     ServerPaths, describe_differences, describe_lost_quorum, describe_minority,
     describe_missing_majority, describe_missing_writes, describe_other_ensembles,
     describe_outdated_host, describe_reset_ensemble,
 };
+use super::change::Change;
 use super::effect::Effect;
 use super::inventory::{Inventory, LogSummary, NodeState};
 use super::native_ports::NativePorts;
 use super::newer_data::{ListedLogs, must_suspend};
-use super::planner::{Change, Planner, is_planned_change};
+use super::planner::{Planner, is_planned_change};
 use super::poller::{MIN_POLL_INTERVAL, PollResult, PollResults};
-use super::readiness::{is_becoming_voter, is_superseded, may_rejoin};
+use super::readiness::may_rejoin;
 use super::record::Record;
 use super::report::{Report, ServerLine, ServerList, Stage};
-use super::standing::lists_all_members;
-use super::stored::{HOST_FILE, UNCONFIRMED_FILE, VOTERS_FILE};
+use super::stored::{UNCONFIRMED_FILE, VOTERS_FILE};
 use super::survey::{Answer, Survey};
-use super::target::differing_lines;
+use super::target::has_unrecorded_lines;
 use super::verdict::{has_listed_majority, must_step_back};
-use crate::engine::published::{Readiness, RequiredLog, StartupResult};
-use crate::recovery::RestorePoint;
+use crate::published::{RequiredLog, StartupResult};
+use address_move::AddressMove;
 use log::Level;
+use planned_changes::PlannedChanges;
+use readiness_tracker::{ReadinessTracker, SETTLE_TIMEOUT};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
+use warnings::Warnings;
 use zabkeeper_core::types::{NodeId, Txid};
 use zabkeeper_core::zab::{Member, Membership, RoleStatus, Status};
+use zabkeeper_runtime_mio::recovery::parts::RestorePoint;
 
 const STEP_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval while the node serves, and nothing has changed for [`BUSY_PERIOD`].
@@ -40,13 +49,6 @@ const IDLE_STEP_INTERVAL: Duration = Duration::from_secs(1);
 const BUSY_PERIOD: Duration = Duration::from_secs(3);
 const MEMBER_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const ABSENT_POLL_INTERVAL: Duration = Duration::from_millis(500);
-const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Connections to the ZooKeeper port wait at most this long for the first answers of the others.
-const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
-/// A node with its data answers `imok` after this time, even if the ensemble has not settled.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Ordinary elections and changes end sooner, and need no line in the log.
-const LOG_DELAY: Duration = Duration::from_secs(2);
 /// How long a leader keeps imported sessions for a server that is absent, or that receives data.
 const ABSENT_SERVER_TIMEOUT: Duration = Duration::from_secs(30);
 const RECEIVING_SERVER_TIMEOUT: Duration = Duration::from_secs(300);
@@ -70,7 +72,7 @@ pub(super) enum Action {
 pub(super) struct Reconciler {
     pub(super) servers: ServerList,
     pub(super) paths: ServerPaths,
-    /// Begins as the start has left it, and is kept up to date.
+    /// Begins as the start has left it, and is kept up to date, except for what `address_move` has taken.
     start: StartupResult,
     now: Duration,
     actions: Vec<Action>,
@@ -78,13 +80,10 @@ pub(super) struct Reconciler {
     log: Option<LogSummary>,
     outdated_members: Vec<u32>,
     has_stepped_back: bool,
-    /// The end of the log when a move was complete. Until the disk has a later entry, it may lack the
-    /// commit of the new addresses, so the next start must still count as a move.
-    move_ended_at: Option<Txid>,
-    readiness: Readiness,
-    settling_since: Duration,
-    /// Whether the node has started with other lines than its log records.
-    has_new_lines: Option<bool>,
+    readiness: ReadinessTracker,
+    planned_changes: PlannedChanges,
+    warnings: Warnings,
+    address_move: AddressMove,
     /// True after a reload, until the log has recorded the lines.
     has_reloaded_lines: bool,
     has_served: bool,
@@ -92,18 +91,11 @@ pub(super) struct Reconciler {
     /// The role, the version of the members, and the followers that are up to date.
     last_state: Option<(RoleStatus, Txid, Vec<NodeId>)>,
     busy_until: Duration,
-    located: BTreeMap<NodeId, Member>,
-    /// The changes that were refused since the members last changed, with time and reason.
-    refusals: BTreeMap<String, (Duration, String)>,
-    /// Since when the planner proposes each change without a break, by the change's text.
-    due_since: BTreeMap<String, Duration>,
-    /// The current warnings, each with the time of its beginning until it has been logged.
-    warnings: BTreeMap<String, Option<Duration>>,
 }
 
 impl Reconciler {
     pub(super) fn new(servers: ServerList, paths: ServerPaths, start: StartupResult) -> Self {
-        Self { servers, paths, start, readiness: Readiness::Undecided, ..Self::default() }
+        Self { servers, paths, address_move: AddressMove::new(&start), start, ..Self::default() }
     }
 
     pub(super) fn step(
@@ -128,21 +120,21 @@ impl Reconciler {
             survey.answers.insert(own.clone(), Answer { status: status.clone(), report });
             addresses = survey.addresses_to_ask(&status.membership, &self.servers);
             addresses.remove(&own);
-            if self.start.has_moved {
-                addresses = &addresses & &self.servers.addresses();
+            if let Some(allowed) = self.address_move.allowed_addresses(&self.servers) {
+                addresses = &addresses & &allowed;
             }
             survey.is_complete &= addresses.iter().all(|addr| results.get(addr).is_some());
             self.reconcile(node, &survey, results);
         } else {
-            self.due_since.clear();
+            self.planned_changes.update(now, Vec::new());
             self.publish(status, Vec::new());
             if status.membership.is_voter(status.node) {
                 addresses = self.other_followers(status);
                 self.look_for_successor(status.node, results);
             }
         }
-        if !self.located.is_empty() {
-            self.actions.push(Action::Locate(self.located.clone()));
+        if !self.address_move.located().is_empty() {
+            self.actions.push(Action::Locate(self.address_move.located().clone()));
         }
         let is_idle = is_settled && now >= self.busy_until;
         let timeout = if is_idle { IDLE_STEP_INTERVAL } else { STEP_INTERVAL };
@@ -152,7 +144,7 @@ impl Reconciler {
 
     pub(super) fn is_settled(&self, status: &Status) -> bool {
         status.role.is_serving()
-            && self.readiness == Readiness::Ready
+            && self.readiness.is_ready()
             && !self.start.is_taking_over
             && !self.start.awaits_majority
     }
@@ -203,13 +195,13 @@ impl Reconciler {
     }
 
     pub(super) fn on_reloaded(&mut self) {
-        self.emit(Effect::AllowAddresses(self.start.has_moved.then(|| self.servers.addresses())));
+        self.emit(Effect::AllowAddresses(self.address_move.allowed_addresses(&self.servers)));
         self.last_state = None;
         self.has_reloaded_lines = true;
     }
 
     pub(super) fn on_refused(&mut self, now: Duration, change: Change, reason: String) {
-        self.refusals.insert(change.text, (now, reason));
+        self.planned_changes.on_refused(now, change.kind, reason);
     }
 
     fn emit(&mut self, effect: Effect) {
@@ -238,11 +230,10 @@ impl Reconciler {
         let version = status.membership.version();
         let ready = status.followers.iter().filter(|it| it.ready).map(|it| it.node).collect();
         let state = Some((status.role, version, ready));
-        let is_move_durable = self.move_ended_at.take_if(|txid| status.durable > *txid).is_some();
+        let is_move_durable = self.address_move.finish_if_durable(status);
         if self.last_state != state || is_move_durable {
             (self.last_state, self.busy_until) = (state, self.now + BUSY_PERIOD);
-            self.refusals.clear();
-            self.follow_own_host(status);
+            self.planned_changes.forget_refusals();
             self.save_addresses(status);
             self.has_reloaded_lines =
                 self.has_reloaded_lines && has_unrecorded_lines(&self.servers, status);
@@ -256,41 +247,15 @@ impl Reconciler {
         self.leading_since = leads.then(|| self.leading_since.unwrap_or(self.now));
     }
 
-    /// With `0.0.0.0` in its own line, the node learns of a new host name only from the log.
-    fn follow_own_host(&mut self, status: &Status) {
-        let id = self.servers.own_id;
-        let mut lines = Record::read(&status.membership).unwrap_or_default().lines;
-        // Until the log has this node's other lines, its host there may be that of another server.
-        let is_current = differing_lines(&self.servers, &lines, |_| true).is_empty();
-        let recorded = lines.remove(&id).filter(|_| is_current && status.role.is_serving());
-        let member = status.membership.members().get(&status.node);
-        let is_stored = |line: &ServerLine| member.is_some_and(|member| line.is_at(member));
-        if let Some(line) = recorded.filter(|line| line.host.is_some())
-            && let Some(own) = self.servers.lines.get_mut(&id).filter(|own| own.host != line.host)
-            && self.start.stored_host == own.host
-            // A host that neither the line nor the member has may come from a typing error.
-            && (is_stored(&line) || !is_stored(own))
-        {
-            (own.host, self.start.stored_host) = (line.host.clone(), line.host);
-            self.emit(Effect::WriteFile(HOST_FILE, json!(self.start.stored_host)));
+    fn save_addresses(&mut self, status: &Status) {
+        if let Some(effect) = self.address_move.follow_own_host(&mut self.servers, status) {
+            self.emit(effect);
             self.on_reloaded();
         }
-    }
-
-    /// A node that has moved keeps to its own lines until they have the addresses of all members.
-    fn save_addresses(&mut self, status: &Status) {
-        let members = &status.membership;
-        if status.role.is_serving() && lists_all_members(&self.servers, members) {
-            if mem::take(&mut self.start.has_moved) {
-                self.move_ended_at = Some(status.last);
-            }
-            self.emit(Effect::AllowAddresses(None));
-        }
-        let is_moving = self.start.has_moved || self.move_ended_at.is_some();
-        if let Some(line) = self.servers.own_line().filter(|_| !is_moving) {
-            self.emit(Effect::SaveAddresses(line.addresses()));
-        }
-        let ports = NativePorts::of(self.paths.first_request_port, &self.servers, members);
+        let effects = self.address_move.save_addresses(&self.servers, status);
+        self.actions.extend(effects.into_iter().map(Action::Effect));
+        let ports =
+            NativePorts::of(self.paths.first_request_port, &self.servers, &status.membership);
         self.actions.push(Action::SaveNativePorts(ports));
     }
 
@@ -361,18 +326,16 @@ impl Reconciler {
     fn reconcile(&mut self, node: &NodeState, survey: &Survey, results: &PollResults) {
         let status = &node.status;
         let members = &status.membership;
-        let located = survey.locate(status, &self.servers);
-        if located.is_empty() && !self.located.is_empty() {
+        if self.address_move.set_located(survey.locate(status, &self.servers)) {
             self.actions.push(Action::Locate(BTreeMap::new()));
         }
-        self.located = located;
         let (mut warnings, mut minority) = (Vec::new(), None);
         if let Some(own) = &self.inventory {
             if let Some(newer) = survey.newer_members(status, own, &self.servers) {
                 self.actions.push(Action::Redirect(newer));
             }
             warnings.extend(describe_other_ensembles(own, &self.servers, survey));
-            if self.start.stored_host.is_some() {
+            if self.address_move.has_stored_host() {
                 warnings.extend(describe_outdated_host(own, &self.servers, survey, &self.paths));
             }
             minority = describe_minority(own, &self.servers, survey, &self.paths);
@@ -413,63 +376,27 @@ impl Reconciler {
         self.follow_takeover(&planner);
         if survey.is_complete {
             warnings.extend(describe_differences(&planner, &self.paths));
-            let refused = changes.iter().filter_map(|it| Some((it, self.refusals.get(&it.text)?)));
-            warnings.extend(refused.map(|(it, (_, why))| format!("{} fails: {why}", it.text)));
+            warnings.extend(changes.iter().filter_map(|Change { kind, .. }| {
+                Some(format!("{kind} fails: {}", self.planned_changes.refusal_of(kind)?))
+            }));
             self.publish(status, warnings);
         }
-        self.due_since.retain(|text, _| changes.iter().any(|change| change.text == *text));
-        for change in &changes {
-            self.due_since.entry(change.text.clone()).or_insert(self.now);
-        }
-        let is_due = |it: &Change| {
-            self.refusals.get(&it.text).is_none_or(|(at, _)| self.now >= *at + RETRY_DELAY)
-                && self.due_since.get(&it.text).is_some_and(|since| self.now >= *since + it.delay)
-        };
+        let due = self.planned_changes.update(self.now, changes);
         let leads = leader.status.incarnation == status.incarnation;
-        if leads && let Some(change) = changes.into_iter().find(is_due) {
-            if !self.refusals.contains_key(&change.text) {
-                self.emit(Effect::Log(Level::Info, format!("{}: {}", status.node, change.text)));
+        if leads && let Some(change) = due {
+            if self.planned_changes.refusal_of(&change.kind).is_none() {
+                self.emit(Effect::Log(Level::Info, format!("{}: {}", status.node, change.kind)));
             }
             self.actions.push(Action::Submit(change));
         }
     }
 
-    /// A rollout ends when its last server is ready, so the members should match the lines by then.
-    /// `idle` is the planner if it has nothing to do.
     fn update_readiness(&mut self, status: &Status, survey: &Survey, idle: Option<&Planner<'_>>) {
-        // Such a learner is promoted only after further servers have been started.
-        let awaits_others = idle.is_some_and(|planner| {
-            planner.is_ready(status.node) && planner.members.changes().running().is_none()
-        });
-        let has_new_lines =
-            *self.has_new_lines.get_or_insert_with(|| has_unrecorded_lines(&self.servers, status));
-        let is_serving = status.role.is_serving();
-        let has_leader = survey.leader(Some(&status.membership)).is_some();
-        let members = &status.membership;
-        let runs =
-            |node| members.members().get(&node).and_then(|it| survey.of_member(it)).is_some();
-        let may_settle = has_leader || !survey.is_complete || members.is_quorum(runs);
-        let elapsed = self.now - self.settling_since;
-        self.readiness = if !is_serving && is_superseded(status, survey) {
-            Readiness::NotReady
-        } else if self.readiness == Readiness::Ready {
-            Readiness::Ready
-        } else if is_becoming_voter(status, &self.servers) && !awaits_others {
-            self.settling_since = self.now;
-            if has_new_lines { Readiness::NotReady } else { Readiness::OnceVoter }
-        } else if elapsed >= SETTLE_TIMEOUT {
-            Readiness::Ready
-        } else if has_new_lines && may_settle && !(is_serving && idle.is_some()) {
-            Readiness::NotReady
-        } else if has_leader && !is_serving {
-            // The leader may yet refuse the directory as an old copy.
-            Readiness::OnceServing
-        } else if is_serving || survey.is_complete || elapsed >= FIRST_ANSWER_TIMEOUT {
-            Readiness::Ready
-        } else {
-            return;
-        };
-        self.emit(Effect::SetReadiness(self.readiness));
+        if let Some(readiness) =
+            self.readiness.update(self.now, &self.servers, status, survey, idle)
+        {
+            self.emit(Effect::SetReadiness(readiness));
+        }
     }
 
     /// Some clients of imported sessions know only a server that does not serve yet.
@@ -498,18 +425,9 @@ impl Reconciler {
     }
 
     fn publish(&mut self, status: &Status, warnings: Vec<String>) {
-        self.warnings.retain(|text, _| warnings.contains(text));
-        for text in &warnings {
-            let since = self.warnings.entry(text.clone()).or_insert(Some(self.now));
-            if since.take_if(|since| self.now >= *since + LOG_DELAY).is_some() {
-                self.emit(Effect::Log(Level::Warn, format!("{}: {text}", status.node)));
-            }
+        for text in self.warnings.update(self.now, &warnings) {
+            self.emit(Effect::Log(Level::Warn, format!("{}: {text}", status.node)));
         }
         self.emit(Effect::Publish(self.report(warnings).into()));
     }
-}
-
-fn has_unrecorded_lines(servers: &ServerList, status: &Status) -> bool {
-    let record = Record::read(&status.membership);
-    record.is_some_and(|record| !differing_lines(servers, &record.lines, |_| true).is_empty())
 }
