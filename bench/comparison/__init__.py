@@ -1,1 +1,1 @@
-"""The parts of the script peers/compare."""
+"""The parts of the script bench/compare."""

@@ -1,4 +1,4 @@
-"""Runs the load generator, the program in peers/src."""
+"""Runs the load generator, the program in bench/src."""
 
 import json
 import math

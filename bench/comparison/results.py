@@ -49,7 +49,7 @@ class Results:
             del fields["medians"]
             return cls(**fields)
         except (OSError, ValueError, KeyError, TypeError) as error:
-            raise Trouble(f"{path} has no results of peers/compare: {error}") from error
+            raise Trouble(f"{path} has no results of bench/compare: {error}") from error
 
     def save(self, path: Path) -> None:
         """Replaces the file in one step, so that it is complete after an interruption."""

@@ -33,7 +33,7 @@ const LISTENER_TOKEN: Token = Token(usize::MAX);
 /// it. The next write starts only after all files are synced.
 pub(crate) fn measure_disk(dir: &Path, files: usize, seconds: f64) -> AnyResult<Value> {
     let paths: Vec<PathBuf> =
-        (0..files).map(|index| dir.join(format!("zabkeeper-peers-disk-{index}"))).collect();
+        (0..files).map(|index| dir.join(format!("zabkeeper-bench-disk-{index}"))).collect();
     let result = write_and_sync(&paths, seconds);
     // Remove the files even if the writes failed, because their content is not needed.
     paths.iter().for_each(|path| drop(fs::remove_file(path)));

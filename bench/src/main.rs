@@ -1,5 +1,5 @@
 //! Load generator for Zabkeeper, ZooKeeper and etcd. Also measures the limits of the machine. The
-//! script `peers/compare` runs this program.
+//! script `bench/compare` runs this program.
 
 mod etcd;
 mod http;
@@ -18,7 +18,7 @@ use std::process::ExitCode;
 /// Generate the same load on Zabkeeper, ZooKeeper or etcd
 ///
 /// Each command prints one JSON object. Its fields have the same names as in the output of
-/// `zabkeeper bench --output json`. The script peers/compare starts ensembles, runs this program,
+/// `zabkeeper bench --output json`. The script bench/compare starts ensembles, runs this program,
 /// and creates tables from the output.
 #[derive(Debug, Parser)]
 #[command(version)]

@@ -32,9 +32,9 @@ def lint(cache: Path) -> bool:
         [ruff, "check", "--no-cache", "comparison"],
         [*mypy, "--disallow-untyped-defs", "--follow-imports=silent", "comparison"],
     ]
-    peers = FOLDER.parent / "peers"
+    bench = FOLDER.parent / "bench"
     results += [
-        subprocess.run(command, cwd=peers, env=environment, check=False)
+        subprocess.run(command, cwd=bench, env=environment, check=False)
         for command in peers_commands
     ]
     test_commands = [
@@ -55,7 +55,7 @@ def lint(cache: Path) -> bool:
     scripts = FOLDER.parent / ".ci"
     results += [
         subprocess.run([*command, script], cwd=scripts, env=environment, check=False)
-        for script in ["fuzz", "mutants", "../peers/variants"]
+        for script in ["fuzz", "mutants", "../bench/variants"]
         for command in script_commands
     ]
     return all(result.returncode == 0 for result in results)

@@ -9,7 +9,7 @@ from harness.deployment import Deployment
 from harness.errors import SetupError
 from harness.suites import FOLDER
 
-SOURCE = FOLDER.parent / "peers/comparison/disk.c"
+SOURCE = FOLDER.parent / "bench/comparison/disk.c"
 
 
 def preload(deployment: Deployment) -> None:

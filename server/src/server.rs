@@ -4,7 +4,7 @@ use crate::bound_server::{BoundServer, JoiningServer};
 use crate::handle::Handle;
 use crate::settings::Settings;
 use crate::{recorder, start};
-use zabkeeper_runtime_mio::config::{JoinConfig, ServerConfig, ServerOptions};
+use zabkeeper_runtime_mio::config::{ServerConfig, ServerOptions};
 use zabkeeper_runtime_mio::embedded::{ExitReason, StartError};
 use zabkeeper_runtime_mio::parts::{NodeThread, Sockets, spawn_node};
 
@@ -39,12 +39,6 @@ impl Server {
 
     /// Like [`Server::start`], but with sockets that are already bound. See [`Sockets::loopback`].
     pub fn start_with_sockets(config: ServerConfig, sockets: Sockets) -> Result<Self, StartError> {
-        Self::start_bound(ServerOptions::from(config).into(), sockets)
-    }
-
-    /// Like [`Server::start_with_sockets`], for a node that has data and whose configuration may
-    /// contain `Join`. The node stops if these addresses belong to another ensemble.
-    pub fn start_member(config: JoinConfig, sockets: Sockets) -> Result<Self, StartError> {
         Self::start_bound(ServerOptions::from(config).into(), sockets)
     }
 

@@ -7,7 +7,7 @@
 //! [`Engine::create_keys`] writes the keys. [`Engine::measure`] runs a load on these keys and
 //! returns a [`Measurement`]. [`Engine::measure_write_outage`] measures how long a failure
 //! interrupts writes. The crate has drivers for Zabkeeper's native protocol and for ZooKeeper's
-//! protocol, which both `zabkeeper bench` and `peers/` use.
+//! protocol, which both `zabkeeper bench` and `bench/` use.
 
 mod conn;
 mod driver;

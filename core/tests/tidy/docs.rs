@@ -52,6 +52,9 @@ fn references_in_protocol_document_exist() {
         "core/tests/testdata",
         "client/src",
         "runtime-mio/src",
+        "server/src",
+        "tree/src",
+        "tree/tests",
     ];
     let checked = check_references("docs/internals/protocol.md", &folders);
     assert!(checked > 80, "only {checked} references were found");
@@ -114,16 +117,18 @@ fn references_in_contributing_guide_exist() {
 }
 
 #[test]
-fn front_page_of_the_runtime_lists_every_public_module() {
-    let text = read("runtime-mio/src/lib.rs");
-    let declarations = text.lines().filter_map(|line| line.strip_prefix("pub mod "));
-    let modules: Vec<_> =
-        declarations.map(|rest| rest.trim_end_matches([';', '{', '}', ' '])).collect();
-    assert!(modules.len() > 10, "only these modules were found: {modules:?}");
-    for module in modules {
-        // A hidden module has no page to link to.
-        let cells = [format!("//! | [`{module}`] |"), format!("//! | `{module}` |")];
-        assert!(cells.iter().any(|cell| text.contains(cell)), "no table lists {module}");
+fn front_pages_list_every_documented_module() {
+    for folder in ["core", "tree", "runtime-mio", "server"] {
+        let text = read(format!("{folder}/src/lib.rs")).replace("#[doc(hidden)]\npub mod", "mod");
+        let declarations = text.lines().filter_map(|line| line.strip_prefix("pub mod "));
+        let mut modules: Vec<_> =
+            declarations.map(|rest| rest.trim_end_matches([';', '{', '}', ' '])).collect();
+        // It exists only with the feature of this name.
+        modules.retain(|module| *module != "mutants");
+        assert!((3..=5).contains(&modules.len()), "{folder} documents {modules:?}");
+        for module in modules {
+            assert!(text.contains(&format!("//! | [`{module}`] |")), "no table lists {module}");
+        }
     }
 }
 

@@ -4,8 +4,19 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The folders of all crates.
-pub(crate) const CRATES: &[&str] =
-    &["cli", "client", "core", "fuzz", "load", "peers", "proto", "runtime-mio", "sim", "zookeeper"];
+pub(crate) const CRATES: &[&str] = &[
+    "bench",
+    "cli",
+    "client",
+    "core",
+    "fuzz",
+    "proto",
+    "runtime-mio",
+    "server",
+    "sim",
+    "tree",
+    "zookeeper",
+];
 
 pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()

@@ -403,3 +403,15 @@ fn misplaced_malformed_and_conflicting_wildcards_are_refused() {
         assert_eq!(error.field(), field, "{error}");
     }
 }
+
+#[test]
+fn node_chooses_the_checkpoint_interval_only_if_neither_limit_is_set() {
+    let bytes_with = |limits: &str| {
+        let fields = format!(r#""Peer": [], "Limits": {{{limits}}}"#);
+        let text = server_json(r#""MessageAddr": "a:2", "RequestAddr": "a:3""#, &fields);
+        ServerConfig::parse("file", &text).unwrap().core.limits.checkpoint_bytes
+    };
+    assert_eq!(bytes_with(r#""JournalBytes": 0"#), None);
+    assert_eq!(bytes_with(r#""CheckpointBytes": 16777216"#), Some(16 << 20));
+    assert_eq!(bytes_with(r#""CheckpointEntries": 200000"#), Some(16 << 20));
+}

@@ -171,7 +171,8 @@ mod tests {
     #[test]
     fn only_flushes_by_size_wait_for_the_pause_after_a_slow_flush() {
         let root = tempfile::tempdir().unwrap();
-        let owner = Owner::new(&Settings::local(1, root.path()).unwrap()[0], None);
+        let options = ServerOptions::local(1, root.path()).unwrap().remove(0);
+        let owner = Owner::new(&Settings::from(options), None);
         let retention = Retention { max_age: Duration::MAX, max_bytes: 1 << 30, min_free_bytes: 0 };
         let mut dir = Directory::open(&root.path().join("history"), retention, &owner).unwrap();
         dir.prune(0, 0).unwrap();

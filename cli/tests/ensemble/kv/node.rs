@@ -1,4 +1,4 @@
-// The example of the front page uses `include!` for this file, which allows no inner doc comment.
+//! A node within the process of a test.
 
 use tempfile::TempDir;
 use zabkeeper_core::types::{Micros, NodeId};

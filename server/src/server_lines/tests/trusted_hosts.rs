@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use zabkeeper_core::types::{ClusterId, Epoch, Incarnation, NodeId, Txid};
 use zabkeeper_core::zab::{Membership, RoleStatus, Status};
-use zabkeeper_runtime_mio::tls::{NodeTls, TlsConfig};
+use zabkeeper_runtime_mio::tls::NodeTls;
 use zabkeeper_zookeeper::zoo_cfg::{Properties, ZooConfig};
 
 const MINUTE: Duration = Duration::from_secs(60);
