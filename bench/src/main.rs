@@ -1,5 +1,6 @@
 //! Load generator for Zabkeeper, ZooKeeper and etcd. Also measures the limits of the machine. The
 //! script `bench/compare` runs this program.
+//! It depends on `zabkeeper-load`, and on no node. Begin with `loads.rs`.
 
 mod etcd;
 mod http;

@@ -1,4 +1,5 @@
 //! The `zabkeeper` program: a command-line interface for nodes and clients. See `zabkeeper --help`.
+//! It may depend on every library. Begin with `command_line.rs`, which leads to `commands/`.
 
 // `println!` and `eprintln!` panic if the stream is closed. Use the functions of `output` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]

@@ -1,6 +1,7 @@
 //! [`Machine`], the trait for your own replicated state. `zabkeeper_runtime_mio::Node` runs it on an
 //! ensemble, and `zabkeeper_sim::Simulation` tests it under faults. The guide is the module
 //! `zabkeeper_runtime_mio::guide`.
+//! Of Zabkeeper's crates, this one depends only on `zabkeeper-core`, and has no I/O.
 
 pub mod adapter;
 mod app;

@@ -1,7 +1,8 @@
 //! ZooKeeper's client protocol, without sockets, clocks or randomness.
+//! It depends on `zabkeeper-core` and `zabkeeper-tree`. Begin with [`Codec`].
 //!
-//! A [`Codec`] is the server's side of one connection: it turns bytes into the core's requests, and
-//! the core's replies into bytes. [`client`] is the other side, for tests and benchmarks.
+//! A [`Codec`] is the server's side of one connection: it turns bytes into the tree's requests, and
+//! the tree's replies into bytes. [`client`] is the other side, for tests and benchmarks.
 //!
 //! This crate is internal to Zabkeeper. Its API may change in any release.
 

@@ -1,5 +1,6 @@
 //! A load generator for Zabkeeper and other systems. All of them get the same load, so the results
 //! are comparable.
+//! It depends on `zabkeeper-client` and the protocols, but on no node. Begin with [`Engine`].
 //!
 //! An [`Engine`] runs on one thread, which polls all connections. It works with any system: for
 //! each connection, a [`Driver`] encodes the requests and decodes the answers.

@@ -1,4 +1,6 @@
 //! Fault injection for real processes: three daemons on loopback, observed only from outside.
+//! It depends only on crates without I/O, so it shares no network code with the daemons.
+//! Begin with [`run`].
 //!
 //! Proxies in front of every port lose, duplicate, delay and reorder votes. They also delay, block
 //! and break connections. Processes are killed, paused and restarted, alone or all together.
