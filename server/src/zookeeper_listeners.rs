@@ -50,7 +50,7 @@ impl ZooKeeperListeners {
         let tls = tls.map(|tls| Arc::new(tls.clone()) as Arc<dyn ListenerTls>);
         let plain = self.plain.map(|listener| {
             let tls = tls.clone().filter(|_| is_unified).map(FrontendTls::Optional);
-            FrontendPort::new(PLAIN_FIELD, "ZooKeeper", listener, tls)
+            FrontendPort::new(TLS_FIELD, "ZooKeeper", listener, tls)
         });
         let tls_only = self.tls_only.map(|listener| {
             FrontendPort::new(

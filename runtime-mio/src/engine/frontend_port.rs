@@ -8,21 +8,21 @@ use std::sync::Arc;
 
 /// A further port for clients. Its connections go to the frontend's handler.
 pub struct FrontendPort {
-    config_key: &'static str,
+    tls_setting: &'static str,
     purpose: &'static str,
     listener: TcpListener,
     tls: Option<FrontendTls>,
 }
 
 impl FrontendPort {
-    /// `config_key` is the setting that has the address, and `purpose` describes the port in the log.
+    /// The log describes the port with `purpose`, and names `tls_setting` after a failed handshake.
     pub const fn new(
-        config_key: &'static str,
+        tls_setting: &'static str,
         purpose: &'static str,
         listener: TcpListener,
         tls: Option<FrontendTls>,
     ) -> Self {
-        Self { config_key, purpose, listener, tls }
+        Self { tls_setting, purpose, listener, tls }
     }
 
     pub(super) fn address_and_purpose(&self) -> io::Result<(SocketAddr, &'static str)> {
@@ -43,13 +43,13 @@ impl FrontendPorts {
     pub(super) fn new(ports: Vec<FrontendPort>) -> (Self, Vec<(Port, TcpListener)>) {
         assert!(ports.len() <= MAX_FRONTEND_PORTS, "a token cannot name so many ports");
         let (mut table, mut listeners) = (Self::default(), Vec::new());
-        for (index, FrontendPort { config_key, listener, tls, .. }) in (0..).zip(ports) {
+        for (index, FrontendPort { tls_setting, listener, tls, .. }) in (0..).zip(ports) {
             if let Some(tls) = tls.as_ref().map(FrontendTls::listener)
                 && !table.distinct_tls.iter().any(|known| Arc::ptr_eq(known, tls))
             {
                 table.distinct_tls.push(Arc::clone(tls));
             }
-            table.ports.push((config_key, tls));
+            table.ports.push((tls_setting, tls));
             listeners.push((Port::Frontend(index), listener));
         }
         (table, listeners)
@@ -59,7 +59,7 @@ impl FrontendPorts {
         (0..).take(self.ports.len()).map(Port::Frontend)
     }
 
-    pub(super) fn config_key(&self, index: u8) -> Option<&'static str> {
+    pub(super) fn tls_setting(&self, index: u8) -> Option<&'static str> {
         Some(self.ports.get(usize::from(index))?.0)
     }
 

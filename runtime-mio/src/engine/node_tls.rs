@@ -30,7 +30,7 @@ pub(super) fn deliver_outcome<R>(
         Outcome::Accepted(established) => handler.accept_tls(cx, established),
         Outcome::Dialed(id, result) => handler.on_dialed(cx, id, result),
         Outcome::Failed(Failure { counter, text, frontend_port }) => {
-            let config_key = frontend_port.and_then(|index| cx.frontend_ports.config_key(index));
+            let config_key = frontend_port.and_then(|index| cx.frontend_ports.tls_setting(index));
             let text = format!("{text} ({})", config_key.unwrap_or(spec.config_key));
             cx.telemetry.log_and_count(counter, Level::Warn, cx.now, &text);
         }

@@ -8,10 +8,10 @@
 //! Without it, only those who may download a backup can read keys.
 //!
 //! ```no_run
-//! use zabkeeper_runtime_mio::admin_port::AdminPort;
-//! use zabkeeper_runtime_mio::config::AdminConfig;
+//! use zabkeeper_server::admin_port::AdminPort;
+//! use zabkeeper_server::settings::AdminConfig;
 //!
-//! # let server: zabkeeper_runtime_mio::server::Server = unreachable!();
+//! # let server: zabkeeper_server::Server = unreachable!();
 //! let port = AdminPort::start(&AdminConfig::new("127.0.0.1:5004"))?;
 //! port.attach(server.handle(), "127.0.0.1:5003".into());
 //! # Ok::<(), std::io::Error>(())

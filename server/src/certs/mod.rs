@@ -1,7 +1,7 @@
 //! A small certificate authority (CA) for one ensemble, as `zabkeeper certs` uses it.
 //!
 //! ```
-//! use zabkeeper_runtime_mio::certs::{Authority, Validity};
+//! use zabkeeper_server::certs::{Authority, Validity};
 //!
 //! # let dir = tempfile::tempdir()?;
 //! # let dir = dir.path();

@@ -2,7 +2,7 @@
 //!
 //! ```no_run
 //! use zabkeeper_client::ClientOptions;
-//! use zabkeeper_runtime_mio::cluster_status::ClusterStatus;
+//! use zabkeeper_server::cluster_status::ClusterStatus;
 //!
 //! let cluster = ClusterStatus::query(&ClientOptions::new(vec!["10.0.0.1:5003".into()]))?;
 //! if let Some(leader) = cluster.leader() {

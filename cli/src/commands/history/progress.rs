@@ -18,7 +18,7 @@ pub(super) fn check_memory() -> Result<(), HistoryError> {
     }
 }
 
-/// Creates a [`Progress`](zabkeeper_runtime_mio::recorder::Progress).
+/// Creates a [`Progress`](zabkeeper_server::recorder::Progress).
 pub(super) fn monitor_replay() -> impl FnMut(u64, u64) -> Result<(), HistoryError> {
     let mut reported_at = Instant::now();
     let mut read_bytes = 0;

@@ -42,8 +42,8 @@ pub(crate) fn count_expired_segments(
         newer_bytes -= segment.original_bytes();
         let is_pinned = retention.after.is_some_and(|after| next.log_start.txid > after);
         // The oldest segment may pass the limit. But the limit is a third of the state, and one
-        // compressed segment can stand for more than all of it.
-        let is_cheap = newer_bytes < retention.bytes && segment.saved_bytes / 2 <= retention.bytes;
+        // segment of very repetitive values can stand for more than all of it.
+        let is_cheap = newer_bytes < retention.bytes && segment.saved_bytes / 3 <= retention.bytes;
         let is_retained = is_cheap || (is_pinned && file_bytes <= retention.most);
         if is_retained && next.start_lsn > truncations.start_lsn {
             return index;

@@ -57,11 +57,11 @@ pub(crate) const MIN_WATCH_BYTES: usize = 1 << 20;
 /// The configuration of the port that speaks ZooKeeper's protocol.
 ///
 /// ```
-/// # use zabkeeper_runtime_mio::config::{Settings, ZooKeeperConfig};
-/// fn with_zookeeper_port(options: Settings) -> Settings {
+/// # use zabkeeper_server::settings::{Settings, ZooKeeperConfig};
+/// fn with_zookeeper_port(settings: Settings) -> Settings {
 ///     let mut zookeeper = ZooKeeperConfig::new("127.0.0.1:2181");
 ///     zookeeper.max_session_millis = 60_000;
-///     options.with_zookeeper(zookeeper)
+///     settings.with_zookeeper(zookeeper)
 /// }
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug)]
