@@ -4,6 +4,7 @@ use super::reload::{Reloader, SettingsSource};
 use super::{
     DialError, Handshakes, NodeTls, Outcome, PortTls, TlsConfig, TlsMode, TlsSettings, unix_time,
 };
+use crate::certs::{Authority, Credentials, Validity};
 use crate::net::PortClass;
 use mio::{Poll, Token, Waker};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
@@ -19,7 +20,6 @@ use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
 use zabkeeper_client::parts::tls::provider;
 use zabkeeper_core::types::ConnId;
-use zabkeeper_server::certs::{Authority, Credentials, Validity};
 use zabkeeper_tree::api::VerifiedIdentity;
 
 const TIMEOUT: Duration = Duration::from_secs(60);

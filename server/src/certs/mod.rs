@@ -25,6 +25,3 @@ pub use error::CertsError;
 pub use files::{CA_FILE, CA_KEY_FILE, StagedFile, create_private_dir};
 pub use subject::Subject;
 pub use validity::Validity;
-
-#[cfg(test)]
-mod tests;

@@ -1,6 +1,7 @@
 //! Tests of nodes that run inside the test process, with real sockets and disks.
 
 mod bad_input;
+mod certs;
 mod clients;
 mod ensemble;
 mod example;

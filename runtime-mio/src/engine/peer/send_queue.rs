@@ -166,6 +166,7 @@ impl SendQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::certs::{Authority, Validity};
     use crate::config::TlsConfig;
     use crate::engine::peer::codec;
     use crate::tls::NodeTls;
@@ -177,7 +178,6 @@ mod tests {
     use zabkeeper_core::types::{Epoch, Txid, Version};
     use zabkeeper_core::zab::Message;
     use zabkeeper_proto::peer;
-    use zabkeeper_server::certs::{Authority, Validity};
 
     #[test]
     fn fragments_continue_wherever_a_write_ends() {

@@ -1,4 +1,5 @@
-use super::*;
+//! Tests the certificate authority.
+
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -8,6 +9,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use zabkeeper_client::parts::tls::provider;
+use zabkeeper_server::certs::*;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
