@@ -151,6 +151,20 @@ impl Args for ConnectOptions {
     }
 }
 
+/// See [`ConnectOptions::child_variables`].
+#[derive(Debug, Default)]
+pub(super) struct ChildVariables {
+    tls: Vec<(&'static str, String)>,
+    sets_endpoints: bool,
+}
+
+impl ChildVariables {
+    pub(super) fn with_endpoints(&self, endpoints: &[String]) -> Vec<(&'static str, String)> {
+        let endpoints = self.sets_endpoints.then(|| (ENDPOINTS_ENV_VAR, endpoints.join(",")));
+        self.tls.iter().cloned().chain(endpoints).collect()
+    }
+}
+
 impl ConnectOptions {
     /// The configuration of the node whose history `--at` reads.
     pub(crate) fn node_config(&self) -> Result<Option<PathBuf>, Failure> {
@@ -192,7 +206,7 @@ impl ConnectOptions {
     }
 
     /// True if a variable names an ensemble, and the command line names none of its endpoints.
-    pub(super) fn overrides_variables(&self) -> bool {
+    fn overrides_variables(&self) -> bool {
         let in_variable = match (env::read_var(ENDPOINTS_ENV_VAR), env::read_var(CONFIG_ENV_VAR)) {
             (Ok(Some(list)), _) => endpoint_list(&list).unwrap_or_default(),
             (_, Ok(Some(file))) => {
@@ -224,6 +238,17 @@ impl ConnectOptions {
     /// The variables that give a child process the TLS settings of this one.
     pub(super) fn tls_variables(&self) -> Result<Vec<(&'static str, String)>, Failure> {
         self.tls_settings()?.map_or(Ok(Vec::new()), |settings| settings.variables())
+    }
+
+    /// The variables with which a child process reaches this ensemble. A variable that is already
+    /// set keeps its value, because the child may use another ensemble. The credentials are passed
+    /// on only with the endpoints of their ensemble.
+    pub(super) fn child_variables(&self) -> Result<ChildVariables, Failure> {
+        if self.overrides_variables() {
+            return Ok(ChildVariables::default());
+        }
+        let sets_endpoints = std::env::var_os(ENDPOINTS_ENV_VAR).is_none();
+        Ok(ChildVariables { tls: self.tls_variables()?, sets_endpoints })
     }
 
     /// The options of the client library, from the command line and the environment.

@@ -9,7 +9,7 @@ use super::interrupt::interrupt_and_exit;
 use super::lease::lease_end;
 use super::process::{Process, current_group, descendants, is_proc_usable};
 use crate::exit::{Failure, OTHER_FAILURE};
-use crate::options::ENDPOINTS_ENV_VAR;
+use crate::options::ChildVariables;
 use crate::output;
 use crate::signals::{self, install_sigchld_handler};
 use rustix::io::Errno;
@@ -41,9 +41,7 @@ const LEFTOVER_KILL_DELAY: Duration = Duration::from_secs(10);
 pub(super) struct Job {
     command: Vec<OsString>,
     keep_background: bool,
-    tls_variables: Vec<(&'static str, String)>,
-    /// True if the environment names another ensemble than that of the lock.
-    is_other_ensemble: bool,
+    variables: ChildVariables,
     /// True if the command gets its own process group.
     has_own_group: bool,
     /// The latest run of the command.
@@ -134,15 +132,10 @@ impl Job {
             forward_signal(&shared, has_own_group, signal, from_terminal)
         };
         signals::spawn_forwarder(&[], handle).map_err(setup_failure)?;
-        // The credentials are passed on only with the endpoints of their ensemble.
-        let connect = &args.connect;
-        let is_other_ensemble = connect.overrides_variables();
-        let tls_variables = if is_other_ensemble { Vec::new() } else { connect.tls_variables()? };
         Ok(Self {
             command: args.command.clone(),
             keep_background: args.keep_background,
-            tls_variables,
-            is_other_ensemble,
+            variables: args.connect.child_variables()?,
             has_own_group,
             current_run: run,
         })
@@ -156,13 +149,8 @@ impl Job {
         path: &Path,
         lock: Option<&Lock>,
     ) -> Result<(), Failure> {
-        let mut variables = vec![("ZABKEEPER_KEY", path.to_string())];
-        // If the variable is already set, keep its value, because the command may use another
-        // ensemble.
-        if std::env::var_os(ENDPOINTS_ENV_VAR).is_none() && !self.is_other_ensemble {
-            variables.push((ENDPOINTS_ENV_VAR, endpoints.join(",")));
-        }
-        variables.extend(self.tls_variables.clone());
+        let mut variables = self.variables.with_endpoints(endpoints);
+        variables.push(("ZABKEEPER_KEY", path.to_string()));
         if let Some(lock) = lock {
             variables.push(("ZABKEEPER_TOKEN", lock.token().to_string()));
         }

@@ -2,15 +2,16 @@
 
 mod deletion_check;
 mod exec;
+mod handler;
 mod reported_keys;
 
-use crate::exit::{Failure, OTHER_FAILURE};
+use crate::exit::Failure;
 use crate::keys::{parse_list_path, parse_path, printable_path, read_failure};
 use crate::options::ConnectOptions;
 use crate::output::{self, OutputFormat};
 use clap::Args;
 use deletion_check::DeletionCheck;
-use exec::CommandRunner;
+use handler::ExecHandler;
 use reported_keys::ReportedKeys;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -37,6 +38,7 @@ Examples:
   zabkeeper watch app --initial            # the current keys and values, then the changes
   zabkeeper watch app --from 17            # begins with the changes after revision 17
   zabkeeper watch leader --only --exec 'echo \"$ZABKEEPER_KEY is now: $(cat)\"'
+  zabkeeper watch config --initial --batch --exec ./reload    # once for each transaction
 
 Each line has the revision, the kind of change (created, set or deleted), the key and its value. No
 change is omitted, even if nodes or connections fail. If the changes since --from are no longer
@@ -46,6 +48,10 @@ The command of --exec gets the value on stdin, and the variables ZABKEEPER_EVENT
 ZABKEEPER_VERSION. To continue later without missing a change, save ZABKEEPER_REVISION for --from.
 ZABKEEPER_POSITION also reveals if the ensemble was set up again meanwhile. The command receives a
 signal that ends the watch. If a command failed, the watch ends with exit code 1 after --count.
+
+With --batch, the command runs once for each transaction, with the event `changed`, and once after
+the current keys, with the event `present`. It gets their lines of `--output json` on stdin. In both
+modes, it also gets the endpoints and the TLS settings, so that it can run `zabkeeper` itself.
 
 If changes are missing, the command gets `present` for the current keys, and `deleted` for those
 that have disappeared while the watch ran. If another ensemble answers, as after a restore, the
@@ -69,6 +75,10 @@ pub(crate) struct WatchArgs {
     /// Run this shell command for each change, instead of printing the change
     #[arg(long, value_name = "COMMAND")]
     pub(crate) exec: Option<String>,
+    /// With --exec: run the command once for each transaction, and once after the current keys of
+    /// --initial or of a gap, even if there are none
+    #[arg(long, requires = "exec")]
+    pub(crate) batch: bool,
     /// Stop after N changes or current keys, but only at the end of a transaction or of the keys
     #[arg(long, value_name = "N")]
     pub(crate) count: Option<u64>,
@@ -85,13 +95,19 @@ pub(crate) fn run(args: &WatchArgs) -> Result<(), Failure> {
     };
     let watch = Watch { path: path.clone(), scope, values: true };
     let from = if args.initial { Some(FOREIGN_POSITION) } else { args.from };
-    let options = args.connect.options()?;
+    let endpoints = args.connect.endpoints()?;
+    let options = args.connect.options_for(endpoints.clone())?;
     let members = MemberCache::new();
     let mut stream = WatchStream::start_with(options.clone(), watch, from, &members)?;
     if args.exec.is_some() && !args.initial {
         stream.list_names_first();
     }
-    let mut handler = WatchHandler::new(args, DeletionCheck::new(options, members))?;
+    let exec = args.exec.as_ref().map(|command| {
+        let variables = args.connect.child_variables()?.with_endpoints(&endpoints);
+        ExecHandler::start(command, &path, args.batch, variables)
+    });
+    let mut handler =
+        WatchHandler::new(args, exec.transpose()?, DeletionCheck::new(options, members));
     let mut is_established = false;
     let mut has_warned = false;
     let started_at = Instant::now();
@@ -126,7 +142,7 @@ pub(crate) fn run(args: &WatchArgs) -> Result<(), Failure> {
         let start = Position::new(Revision::ZERO, stream.ensemble());
         handler.on_event(event, start, &stream)?;
     }
-    handler.check_commands_succeeded()
+    handler.exec.map_or(Ok(()), ExecHandler::check_commands_succeeded)
 }
 
 fn watch_failure(args: &WatchArgs, path: &Path, error: ClientError) -> Failure {
@@ -155,9 +171,8 @@ fn future_revision_error(from: Position, args: &WatchArgs) -> Option<Failure> {
 /// their values.
 struct WatchHandler<'a> {
     args: &'a WatchArgs,
-    exec: Option<(&'a str, CommandRunner)>,
+    exec: Option<ExecHandler>,
     emitted_record_count: u64,
-    failed_command_count: u64,
     /// The revision of the last printed line.
     last_revision: Option<Revision>,
     /// With `--exec`: the latest line of the current state, whose command has not run yet. Only the
@@ -178,16 +193,11 @@ struct WatchHandler<'a> {
 }
 
 impl<'a> WatchHandler<'a> {
-    fn new(args: &'a WatchArgs, deletion_check: DeletionCheck) -> Result<Self, Failure> {
-        let exec = match &args.exec {
-            Some(command) => Some((command.as_str(), CommandRunner::start()?)),
-            None => None,
-        };
-        Ok(Self {
+    fn new(args: &'a WatchArgs, exec: Option<ExecHandler>, deletion_check: DeletionCheck) -> Self {
+        Self {
             args,
             exec,
             emitted_record_count: 0,
-            failed_command_count: 0,
             last_revision: None,
             deferred_record: None,
             resync_position: None,
@@ -195,7 +205,7 @@ impl<'a> WatchHandler<'a> {
             changes_during_resync: BTreeMap::new(),
             reported_keys: ReportedKeys::new(args.from.and_then(|from| from.ensemble())),
             deletion_check,
-        })
+        }
     }
 
     /// Returns true once the requested number of changes has arrived, except while the watch
@@ -265,8 +275,9 @@ impl<'a> WatchHandler<'a> {
         // A line that is still deferred belongs to a state that will not arrive completely. So its
         // command gets the start position, from which another watch reads the whole state again.
         if let Some(record) = self.deferred_record.take() {
-            self.emit(&record)?;
+            self.emit(record)?;
         }
+        self.exec.iter_mut().for_each(ExecHandler::on_gap);
         self.resync_position = Some(position);
         self.reported_keys.on_gap();
         self.changes_during_resync.clear();
@@ -312,6 +323,8 @@ impl<'a> WatchHandler<'a> {
         if is_resyncing {
             self.resync_position = Some(position_after);
             self.changes_during_resync.extend(effects.iter().map(|it| (it.path(), revision)));
+        } else if let Some(exec) = self.exec.as_mut().filter(|_| !effects.is_empty()) {
+            exec.end_batch("changed", position_after)?;
         }
         Ok(())
     }
@@ -324,7 +337,10 @@ impl<'a> WatchHandler<'a> {
         self.emit_deletions(&deleted, position.revision(), start)?;
         self.resync_position = None;
         if let Some(record) = self.deferred_record.take() {
-            self.emit(&ChangeRecord { resume_at: position, ..record })?;
+            self.emit(ChangeRecord { resume_at: position, ..record })?;
+        }
+        if let Some(exec) = &mut self.exec {
+            exec.end_batch("present", position)?;
         }
         self.changes_during_resync.clear();
         for key in &protected_keys {
@@ -377,51 +393,21 @@ impl<'a> WatchHandler<'a> {
     /// the command for the previous line, and defers the new one.
     fn emit_or_defer(&mut self, record: ChangeRecord) -> Result<(), Failure> {
         if self.exec.is_none() || self.resync_position.is_none() {
-            return self.emit(&record);
+            return self.emit(record);
         }
         match self.deferred_record.replace(record) {
-            Some(previous) => self.emit(&previous),
+            Some(previous) => self.emit(previous),
             None => Ok(()),
         }
     }
 
-    fn emit(&mut self, record: &ChangeRecord) -> Result<(), Failure> {
+    fn emit(&mut self, record: ChangeRecord) -> Result<(), Failure> {
         self.emitted_record_count += 1;
-        let Some((command, runner)) = &self.exec else {
-            self.last_revision = Some(record.revision);
-            return print_record(record, self.args.connect.output);
-        };
-        let version = record.version.map(|version| version.to_string()).unwrap_or_default();
-        let variables = [
-            ("ZABKEEPER_EVENT", record.event.to_owned()),
-            ("ZABKEEPER_KEY", record.key.clone()),
-            ("ZABKEEPER_REVISION", record.resume_at.revision().to_string()),
-            ("ZABKEEPER_POSITION", record.resume_at.to_string()),
-            ("ZABKEEPER_VERSION", version),
-        ];
-        let status =
-            runner.run(command, &variables, record.value.as_deref().unwrap_or_default())?;
-        if !status.success() {
-            self.failed_command_count += 1;
-            let key = output::escape_controls(&record.key);
-            output::print_stderr(format_args!("zabkeeper: the command for {key} failed: {status}"));
+        if let Some(exec) = &mut self.exec {
+            return exec.on_record(record);
         }
-        Ok(())
-    }
-
-    fn check_commands_succeeded(self) -> Result<(), Failure> {
-        let Self { emitted_record_count: emitted, failed_command_count: failed_commands, .. } =
-            self;
-        match failed_commands {
-            0 => Ok(()),
-            _ => Err(Failure::new(
-                OTHER_FAILURE,
-                format_args!(
-                    "{failed_commands} of {} failed",
-                    output::pluralize(emitted, "command")
-                ),
-            )),
-        }
+        self.last_revision = Some(record.revision);
+        print_record(&record, self.args.connect.output)
     }
 }
 
