@@ -1098,6 +1098,9 @@ pub struct Explanation {
     /// The key whose ZooKeeper ACL refuses the request, although the roles allow it.
     #[prost(string, optional, tag = "4")]
     pub refusing_acl: ::core::option::Option<::prost::alloc::string::String>,
+    /// The missing or ephemeral parent on which a write lacks the permission. `allowed` is then false.
+    #[prost(string, optional, tag = "5")]
+    pub refusing_parent: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Authenticated {

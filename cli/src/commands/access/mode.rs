@@ -181,6 +181,7 @@ fn print_explanation(args: &ExplainArgs, path: &Path, explanation: &Explanation)
             "key": path.to_string(),
             "allowed": is_permitted(explanation),
             "refusing_acl": explanation.refusing_acl.as_ref().map(Path::to_string),
+            "refusing_parent": explanation.refusing_parent.as_ref().map(Path::to_string),
             "mode": explanation.mode.to_string(),
             "roles": explanation.roles.iter().map(role_json).collect::<Vec<_>>(),
         });
@@ -195,6 +196,16 @@ fn print_explanation(args: &ExplainArgs, path: &Path, explanation: &Explanation)
             "no: {user} has the permission {permission} on {key}, but the ACL of {protected} refuses it"
         )?;
         writeln!(out, "  only admins, and ZooKeeper clients with an id from that ACL, pass it")?;
+    } else if let Some(parent) = &explanation.refusing_parent {
+        let parent = printable_path(parent);
+        writeln!(
+            out,
+            "no: {user} has the permission {permission} on {key}, but not on its parent {parent}"
+        )?;
+        writeln!(
+            out,
+            "  that parent is missing or ephemeral; let an admin create it as a persistent key"
+        )?;
     } else {
         writeln!(out, "{verdict}: {user} {verb} the permission {permission} on {key}")?;
     }

@@ -33,6 +33,7 @@ pub(crate) fn response_to_wire(
             allowed: explanation.is_allowed,
             roles: roles_to_wire(&explanation.roles),
             refusing_acl: explanation.refusing_acl.as_ref().map(|path| path.as_str().to_owned()),
+            refusing_parent: explanation.refusing_parent.as_ref().map(|it| it.as_str().to_owned()),
         }),
         AccessResponse::Authenticated(authentication) => Wire::Authenticated(authentication.into()),
         _ => unknown_variant(),
@@ -61,6 +62,8 @@ impl TryFrom<wire::access_result::Result> for AccessResponse {
                 explanation.roles = decode_repeated(wire.roles)?;
                 explanation.refusing_acl =
                     wire.refusing_acl.as_deref().map(Path::parse).transpose()?;
+                explanation.refusing_parent =
+                    wire.refusing_parent.as_deref().map(Path::parse).transpose()?;
                 Self::Explanation(explanation)
             }
             Wire::Authenticated(authenticated) => Self::Authenticated(authenticated.try_into()?),

@@ -99,12 +99,15 @@ impl RoleInfo {
 pub struct Explanation {
     /// The current mode. The other fields do not depend on it.
     pub mode: AccessMode,
-    /// True if the user's roles have the permission.
+    /// True if the user's roles have the permission, and there is no [`Self::refusing_parent`].
     pub is_allowed: bool,
     /// The user's roles, each with only those grants that cover the key. Empty for `admin`.
     pub roles: Vec<RoleInfo>,
     /// The key whose ACL refuses the user's native and HTTP requests, although the roles allow them.
     pub refusing_acl: Option<Path>,
+    /// The missing or ephemeral parent on which a write of the key also needs the permission, and
+    /// the user lacks it.
+    pub refusing_parent: Option<Path>,
 }
 
 /// The result of a successful authentication.

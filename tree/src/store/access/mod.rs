@@ -6,5 +6,5 @@ pub(super) mod checker;
 mod commands;
 pub(super) mod limits;
 mod persistence;
-mod queries;
+pub(crate) mod queries;
 pub(super) mod records;

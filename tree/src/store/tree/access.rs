@@ -6,10 +6,11 @@ use super::Store;
 use super::acl_table::AclTable;
 use super::node::Node;
 use crate::api::{
-    AccessMode, Acl, CallerId, CommandError, Key, KeyValue, Path, Permission, Permissions, Stat,
-    ZkIds, is_below, parent_key,
+    AccessMode, Acl, CallerId, CommandError, Key, KeyValue, Owner, Path, Permission, Permissions,
+    Stat, ZkIds, is_below, parent_key,
 };
 use crate::store::access::checker::RoleChecker;
+use crate::store::access::queries::Obstacles;
 use crate::store::codec::acl::EncodedIds;
 use alloc::collections::BTreeMap;
 use core::cell::RefCell;
@@ -264,18 +265,31 @@ impl Store {
         permissions
     }
 
-    /// The key whose ACL keeps `world:anyone` from getting, watching or setting a key.
-    pub(crate) fn acl_refusing_anyone(&self, permission: Permission, path: &Path) -> Option<Path> {
+    pub(crate) fn access_obstacles(&self, permission: Permission, path: &Path) -> Obstacles {
         let key = path.to_key();
+        let mut highest_missing = None;
         let mut keys = core::iter::successors(Some(&*key), |key| parent_key(key));
-        let (closest, node) = keys.find_map(|key| Some((key, self.node_by_str(key)?)))?;
-        let wanted = match (permission, closest.len() == key.len()) {
-            (Permission::Read | Permission::Watch, true) => Permissions::READ,
-            (Permission::Write, true) => Permissions::WRITE,
-            (Permission::Write, false) => Permissions::CREATE,
-            (Permission::Read | Permission::Watch, false) | (Permission::Admin, _) => return None,
+        let closest = keys.find_map(|key| {
+            let node = self.node_by_str(key);
+            highest_missing = if node.is_none() { Some(key) } else { highest_missing };
+            Some((key, node?.stat()))
+        });
+        let Some((closest, stat)) = closest else { return Obstacles::default() };
+        let (wanted, unusable_parent) = match (permission, highest_missing) {
+            (Permission::Read | Permission::Watch, None) => (Permissions::READ, None),
+            (Permission::Write, None) => (Permissions::WRITE, None),
+            (Permission::Write, Some(_)) if matches!(stat.owner, Owner::Session(_)) => {
+                (Permissions::CREATE, Some(closest))
+            }
+            (Permission::Write, Some(missing)) => (Permissions::CREATE, Some(missing)),
+            (Permission::Read | Permission::Watch, Some(_)) | (Permission::Admin, _) => {
+                return Obstacles::default();
+            }
         };
-        let is_permitted = Permissions::of_anyone(node.stat().access.list).intersects(wanted);
-        (!is_permitted).then(|| Path::from_key(closest))
+        let is_permitted = Permissions::of_anyone(stat.access.list).intersects(wanted);
+        Obstacles {
+            refusing_acl: (!is_permitted).then(|| Path::from_key(closest)),
+            unusable_parent: unusable_parent.map(Path::from_key),
+        }
     }
 }
