@@ -51,6 +51,7 @@ impl From<&Status> for wire::Status {
             dropped_state_bytes: 0,
             slow_flush_millis: 0,
             blinded_digest: None,
+            read_only: false,
         }
     }
 }

@@ -132,6 +132,8 @@ pub struct StatusDetails {
     /// A value that is equal on nodes with the same state at this revision. Unlike the digest of
     /// the state, it lets nobody test guesses of a value.
     pub blinded_digest: Option<(Revision, Digest)>,
+    /// True while the node serves ZooKeeper's clients in read-only mode.
+    pub is_read_only: bool,
 }
 
 /// Appends the reply to the status request `id` to `out`.
@@ -152,6 +154,7 @@ pub fn encode_status(id: u64, status: &Status, details: &StatusDetails, out: &mu
     status.response_digest_sums = digests_to_wire(&details.response_digest_sums);
     status.dropped_state_bytes = details.dropped_state_bytes;
     status.slow_flush_millis = details.slow_flush_millis;
+    status.read_only = details.is_read_only;
     status.blinded_digest = details.blinded_digest.map(|(revision, digest)| wire::ResponseDigest {
         revision: revision.get(),
         digest: digest.get(),
@@ -191,6 +194,7 @@ pub fn decode_status_details(frame: &Frame<'_>) -> Option<(Incarnation, StatusDe
         response_digest_sums: digests_from_wire(&status.response_digest_sums),
         dropped_state_bytes: status.dropped_state_bytes,
         slow_flush_millis: status.slow_flush_millis,
+        is_read_only: status.read_only,
         blinded_digest: status
             .blinded_digest
             .map(|it| (Revision::new(it.revision), Digest::new(it.digest))),
@@ -327,6 +331,7 @@ mod tests {
                 response_digest_sums: [(Revision::new(5), Digest::new(6))].into(),
                 dropped_state_bytes: 7,
                 slow_flush_millis: 100,
+                is_read_only: true,
                 blinded_digest: Some((Revision::new(7), Digest::new(8))),
             };
             let mut bytes = Vec::new();

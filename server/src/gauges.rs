@@ -4,6 +4,7 @@ use crate::client::handler::ClientHandler;
 use crate::context::{Context, current_backlog};
 use crate::shared::ServerShared;
 use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_runtime_mio::metrics::Gauge;
 use zabkeeper_runtime_mio::parts::Observation;
@@ -51,6 +52,11 @@ pub(crate) fn observe(cx: &Context, shared: &ServerShared, handler: &ClientHandl
                 return Some(status.revision.get().saturating_sub(history?.revision?));
             }
             Gauge::HistorySize => return Some(history?.bytes),
+            Gauge::BackupFinished => {
+                return Some(shared.backup_finished_at.load(Ordering::Relaxed))
+                    .filter(|at| *at > 0);
+            }
+            Gauge::ZooKeeperReadOnly => usize::from(details.is_read_only),
             Gauge::ServerLinesPending => shared.published.lock().pending_line_count,
             Gauge::ServerLinesWarnings => shared.published.lock().warning_count,
         };

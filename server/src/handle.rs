@@ -8,9 +8,10 @@ use crate::server_lines::inventory::NodeState;
 use crate::shared::{HistoryGauges, ServerShared};
 use crate::undelete_token::UndeleteToken;
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::sync::oneshot;
 use zabkeeper_core::types::{Micros, NodeId};
 use zabkeeper_core::zab::Status;
@@ -93,6 +94,11 @@ impl Handle {
 
     pub(crate) fn data_dir(&self) -> &std::path::Path {
         self.engine.data_dir()
+    }
+
+    pub(crate) fn record_finished_backup(&self) {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        self.shared.backup_finished_at.store(now.as_secs(), Ordering::Relaxed);
     }
 
     pub(crate) fn undelete_token(&self) -> &UndeleteToken {

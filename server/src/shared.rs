@@ -7,7 +7,7 @@ use crate::settings::AnonymousAccess;
 use crate::tls::ZooKeeperTls;
 use crate::undelete_token::UndeleteToken;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
 use std::thread::{self, Thread};
 use zabkeeper_core::zab::Limits;
@@ -60,6 +60,8 @@ pub(crate) struct ServerShared {
     /// `None` if the node keeps no history.
     pub(crate) history: Mutex<Option<HistoryGauges>>,
     pub(crate) change_waiter: ChangeWaiter,
+    /// The Unix time at which the last whole backup was sent, or 0.
+    pub(crate) backup_finished_at: AtomicU64,
 }
 
 impl ServerShared {
@@ -79,6 +81,7 @@ impl ServerShared {
             access_mode: SharedAccessMode::default(),
             history: Mutex::new(None),
             change_waiter: ChangeWaiter::default(),
+            backup_finished_at: AtomicU64::new(0),
         }
     }
 

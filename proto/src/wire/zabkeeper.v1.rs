@@ -2267,6 +2267,9 @@ pub struct Status {
     /// Stands in for a withheld `digest` in comparisons between nodes. Set if nodes require TLS of each other.
     #[prost(message, optional, tag = "49")]
     pub blinded_digest: ::core::option::Option<ResponseDigest>,
+    /// Set while the node serves ZooKeeper's clients in read-only mode.
+    #[prost(bool, tag = "50")]
+    pub read_only: bool,
     #[prost(oneof = "status::Role", tags = "3, 4, 5, 6")]
     pub role: ::core::option::Option<status::Role>,
 }

@@ -6,6 +6,7 @@ use super::health::{check_readiness, require_status};
 use super::response::{self, HttpError, HttpResponse};
 use super::state::AdminPortState;
 use crate::backup::{BackupHeader, BackupWriter};
+use crate::handle::Handle;
 use crate::state_copy::{CopyError, StateCopy};
 use http_body_util::channel::{Channel, Sender};
 use hyper::StatusCode;
@@ -14,7 +15,6 @@ use std::io;
 use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
-use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use zabkeeper_core::types::ReadLevel;
 use zabkeeper_tree::api::{Op, Path, Query, RequestResult};
@@ -36,9 +36,15 @@ impl From<CopyError> for HttpError {
 pub(super) async fn get_backup(state: &Arc<AdminPortState>, permit: &Permit<'_>) -> HttpResponse {
     match begin_backup(state, permit).await {
         Err(error) => response::json(Err(error)),
-        Ok((copy, header)) => {
+        Ok((node, copy, header)) => {
+            // The line comes first, because even a part of a backup contains secrets.
+            let (name, addr) = (permit.sender_name(), permit.client().addr.ip());
+            log::info!(
+                "audit: {name} from {addr} downloads a backup of revision {}",
+                header.revision
+            );
             let (sender, body) = Channel::new(MAX_BUFFERED_BACKUP_PARTS);
-            spawn_blocking(move || stream_backup(copy, &header, sender));
+            spawn_blocking(move || stream_backup(&node, copy, &header, sender));
             response::file_stream(body)
         }
     }
@@ -47,7 +53,7 @@ pub(super) async fn get_backup(state: &Arc<AdminPortState>, permit: &Permit<'_>)
 async fn begin_backup(
     state: &Arc<AdminPortState>,
     permit: &Permit<'_>,
-) -> Result<(StateCopy, BackupHeader), HttpError> {
+) -> Result<(Handle, StateCopy, BackupHeader), HttpError> {
     let node_state = state.node.current_state().await;
     let status = require_status(&node_state)?;
     let health = check_readiness(&node_state);
@@ -59,6 +65,7 @@ async fn begin_backup(
     }
     let running = state.node.attached_node().map(|running| running.handle.clone());
     let handle = running.ok_or(CopyError::NoAnswer)?;
+    let node = handle.clone();
     let copy = super::api::run_blocking(move || {
         // A node becomes ready before it has applied the newest entries. So send a linearizable
         // read first: the node answers it once its state contains all acknowledged writes.
@@ -73,14 +80,19 @@ async fn begin_backup(
     // The entries that the node has just applied may have revoked the permission.
     permit.confirm().await?;
     let header = BackupHeader::for_running_node(&copy, status);
-    Ok((copy, header))
+    Ok((node, copy, header))
 }
 
 /// Sends all parts of the backup. If the copy fails or the client stalls, aborts the response, so
 /// that the client notices that the backup is incomplete.
-fn stream_backup(mut copy: StateCopy, header: &BackupHeader, mut sender: Sender<Bytes, io::Error>) {
+fn stream_backup(
+    node: &Handle,
+    mut copy: StateCopy,
+    header: &BackupHeader,
+    mut sender: Sender<Bytes, io::Error>,
+) {
     let mut writer = BackupWriter::default();
-    let runtime = Handle::current();
+    let runtime = tokio::runtime::Handle::current();
     let mut send_part = |part: Vec<u8>| {
         let sent = runtime.block_on(wait_for_client(SEND_TIMEOUT, sender.send_data(part.into())));
         matches!(sent, Some(Ok(())))
@@ -105,7 +117,7 @@ fn stream_backup(mut copy: StateCopy, header: &BackupHeader, mut sender: Sender<
                 is_connected = send_part(writer.encode_trailer())
                     && (0..=MAX_BUFFERED_BACKUP_PARTS).all(|_| send_part(Vec::new()));
                 if is_connected {
-                    return;
+                    return node.record_finished_backup();
                 }
             }
             Err(error) => {

@@ -265,6 +265,7 @@ impl ClientSockets {
             details.refused_reloads.extend(tls.reload_failures().current());
         }
         if let Some(port) = &self.zookeeper_port {
+            details.is_read_only = port.is_read_only;
             details.refused_reloads.extend(port.sasl_reload_failures.current());
             if cx.tls().is_some() {
                 let table = cx.replica.app().access();

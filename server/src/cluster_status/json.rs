@@ -62,6 +62,7 @@ impl ClusterStatus {
             "release": self.release(status),
             "tls": self.tls_json(status),
             "refused_reloads": self.refused_reloads(status),
+            "read_only": self.details.get(&status.incarnation).is_some_and(|it| it.is_read_only),
             "warnings": self.warnings(status),
             "storage": self.storage_json(status),
             "role": match status.role {

@@ -55,6 +55,11 @@ impl ClusterStatus {
         if !details.checkpoint_error.is_empty() {
             warnings.push(details.checkpoint_error.clone());
         }
+        if details.is_read_only {
+            let text = "read-only mode: until the node finds a leader, ZooKeeper's clients can read \
+                        its data, which may be old";
+            warnings.push(text.to_owned());
+        }
         if details.slow_flush_millis > 0 {
             warnings.push(format!(
                 "slow disk: a flush takes {} ms. Writes wait for it if the other nodes are no fast \

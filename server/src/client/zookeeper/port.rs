@@ -41,7 +41,7 @@ pub(crate) struct ZooKeeperPort {
     pub(super) started_at: Instant,
     /// `None` once the ensemble has the feature level that the port's settings need.
     pub(crate) next_level_check_at: Option<Instant>,
-    pub(super) is_read_only: bool,
+    pub(crate) is_read_only: bool,
     was_serving_at_last_check: bool,
     was_access_on: bool,
     checked_sasl_users: Option<Arc<SaslUsers>>,
