@@ -231,16 +231,18 @@ pub(crate) fn load_server_options(
     Ok((options.with_loader(move || Ok(load_again(&path, &overrides)?.0)), Some(server)))
 }
 
-/// The configuration with which `restore` and `recover` create an ensemble.
+/// The configuration with which `restore` and `recover` create an ensemble, and whether its node
+/// has TLS.
 pub(crate) fn load_founder_config(
     path: &Path,
     overrides: &SettingsOverrides,
-) -> Result<ServerConfig, Failure> {
+) -> Result<(ServerConfig, bool), Failure> {
     if !is_zoo_cfg(path) {
-        return Ok(load_server_options(path, overrides)?.0.node().clone());
+        let (settings, _) = load_server_options(path, overrides)?;
+        return Ok((settings.node().clone(), settings.tls().is_some()));
     }
     let (options, replaced) = Translation::of(path, overrides, None).into_node()?;
-    Ok(founder_config(options.node(), &replaced.servers))
+    Ok((founder_config(options.node(), &replaced.servers), options.tls().is_some()))
 }
 
 /// Commands run without the flags and secrets of the node, so they read only its addresses.

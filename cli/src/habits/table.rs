@@ -142,7 +142,8 @@ pub(super) const FOREIGN_COMMANDS: &[(&str, &str, HabitAction)] = &[
     (TOP_LEVEL, "compare", Hint("run `zabkeeper zookeeper compare old1:2181 new1:2181`")),
 
     // Users and permissions
-    (TOP_LEVEL, "getAcl|setAcl|addauth", Hint(
+    (TOP_LEVEL, "getAcl", Hint("run `zabkeeper get KEY --acl`")),
+    (TOP_LEVEL, "setAcl|addauth", Hint(
         "use a ZooKeeper client for ACLs; for Zabkeeper's own permissions, see `zabkeeper role --help`")),
     (TOP_LEVEL, "auth|whoami", Hint(
         "`zabkeeper access` shows the mode and your user, and `zabkeeper access on` enforces the roles")),

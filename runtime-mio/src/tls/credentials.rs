@@ -4,7 +4,7 @@ use super::error::{TlsError, describe_refusal};
 use super::issuers::TrustedCa;
 use super::lifetime::{Deadline, Lifetime, describe_remaining};
 use super::listener::Listener;
-use super::names::{NamePolicy, find_ensemble, normalize, quote};
+use super::names::{NamePolicy, find_ensemble, host_names, normalize, quote};
 use super::settings::TlsSettings;
 use super::source::{NodeIdentity, SourceFiles, SourceSettings};
 use super::trust::{CaTrust, NodesAndClients, NodesOnly, Trust, unix_time};
@@ -88,6 +88,7 @@ pub struct CertificateSummary {
     /// The deadline of the last CA in `ClientCa`.
     pub(super) client_ca: Deadline,
     names: Vec<String>,
+    hosts: Vec<String>,
     /// `None` for PEM files.
     source: Option<SourceSettings>,
 }
@@ -99,6 +100,11 @@ impl CertificateSummary {
             return self.source_warning(source);
         }
         self.lifetime.warning(unix_time()).or_else(|| self.client_ca_warning())
+    }
+
+    /// The host names and IP addresses in `Tls.Cert`, which HTTP clients verify.
+    pub fn hosts(&self) -> &[String] {
+        &self.hosts
     }
 
     /// The setting that has the node's CA.
@@ -199,6 +205,7 @@ impl CheckedFiles {
             lifetime,
             client_ca: Deadline::NEVER,
             names,
+            hosts: Vec::new(),
             source: Some(settings),
         };
         Self { key: Arc::new(key), trust: Trust::NodesOnly(trust), summary }
@@ -218,6 +225,7 @@ impl CheckedFiles {
         }
         let identity = files.parse_identity()?;
         let names = normalize(&identity.info.names);
+        let hosts = host_names(&identity.info);
         let ensemble = settings.ensemble.as_deref().or(previous_ensemble);
         let ensemble = ensemble.or(find_ensemble(&names)).unwrap_or(DEFAULT_ENSEMBLE).to_owned();
         let policy = NamePolicy::new(&ensemble, &settings.node_names, &settings.admins);
@@ -233,7 +241,8 @@ impl CheckedFiles {
             Lifetime { certificate: trust.node_issuers.chain_deadline(chain), ca: trust.own_ca };
         let client_cas = client_roots.iter().flat_map(TrustedCa::all_of);
         let client_ca = Deadline::latest(client_cas.map(|ca| ca.deadline));
-        let summary = CertificateSummary { ensemble, lifetime, client_ca, names, source: None };
+        let summary =
+            CertificateSummary { ensemble, lifetime, client_ca, names, hosts, source: None };
         Ok(Self { key, trust: Trust::Cas(Arc::new(trust)), summary })
     }
 }

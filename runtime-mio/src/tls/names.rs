@@ -1,6 +1,7 @@
 //! Maps the names in a verified certificate to an identity.
 
 use super::settings::is_exact_name;
+use zabkeeper_client::parts::tls::CertificateInfo;
 use zabkeeper_client::parts::tls::node_name;
 use zabkeeper_tree::api::{AccessName, VerifiedIdentity};
 
@@ -133,6 +134,12 @@ pub(super) fn normalize(names: &[String]) -> Vec<String> {
     names.sort();
     names.dedup();
     names
+}
+
+/// The names and addresses by which a client can verify the holder of a certificate.
+pub fn host_names(holder: &CertificateInfo) -> Vec<String> {
+    let names = holder.dns_names.iter().filter(|name| !name.ends_with(RESERVED_SUFFIX));
+    names.cloned().chain(holder.ip_addresses.iter().map(ToString::to_string)).collect()
 }
 
 pub fn quote(names: &[String]) -> String {

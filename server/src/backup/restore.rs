@@ -13,6 +13,7 @@ use zabkeeper_runtime_mio::recovery::parts::{
 use zabkeeper_runtime_mio::recovery::{
     BackupError, EnsembleRecovery, RecoveryError, RestoreFailure,
 };
+use zabkeeper_tree::api::AccessMode;
 use zabkeeper_tree::store::{ImportedTree, Store};
 
 /// Reads a whole backup into memory, and verifies it.
@@ -57,6 +58,7 @@ pub fn restore<R: Read>(
     let header = reader.header().clone();
     let keys = tree.len();
     let digest = tree.digest();
+    let access_mode = tree.access().mode();
     drop(tree);
     let fingerprint = reader.fingerprint();
 
@@ -84,7 +86,7 @@ pub fn restore<R: Read>(
         part => Ok(part?),
     };
     let (cluster, revision) = create_data_dir(config, &initial, next_part)?;
-    Ok(RestoredEnsemble { cluster, keys, revision })
+    Ok(RestoredEnsemble { cluster, keys, revision, access_mode })
 }
 
 /// Copies the tree of the node with the most complete log to a new data directory. The node of this
@@ -94,7 +96,7 @@ pub fn recover(
     config: &ServerConfig,
 ) -> Result<RestoredEnsemble, RecoveryError> {
     let (tree, cluster, revision) = survivors.create_data_dir_of::<Store>(config)?;
-    Ok(RestoredEnsemble { cluster, keys: tree.len(), revision })
+    Ok(RestoredEnsemble { cluster, keys: tree.len(), revision, access_mode: tree.access().mode() })
 }
 
 /// Writes ZooKeeper's tree into a data directory, which only the takeover finishes. The other
@@ -128,4 +130,6 @@ pub struct RestoredEnsemble {
     pub keys: usize,
     /// The revision at which the new ensemble begins.
     pub revision: Revision,
+    /// The mode of access control, which is part of the data.
+    pub access_mode: AccessMode,
 }

@@ -14,7 +14,7 @@ mod server;
 mod translated;
 mod zookeeper;
 
-pub use crate::tls::{ZooKeeperCertificate, ZooKeeperTlsConfig};
+pub use crate::tls::{ZooKeeperCertificate, ZooKeeperTlsConfig, other_hosts_warning};
 pub use admin::{AdminConfig, parse_listen_address};
 pub(crate) use anonymous::AnonymousAccess;
 #[doc(hidden)]

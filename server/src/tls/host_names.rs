@@ -50,6 +50,23 @@ impl HostNames {
     }
 }
 
+/// A warning with its remedy, if a certificate names `hosts`, but the host of none of the addresses
+/// at which clients reach `port`.
+pub fn other_hosts_warning(port: &str, hosts: &[String], addrs: &[&str]) -> Option<String> {
+    let (addresses, names) =
+        hosts.iter().filter_map(|host| normalize_host(host)).partition(|host| is_address(host));
+    let named = HostNames { names, addresses };
+    let own_hosts = addrs.iter().filter_map(|addr| normalize_host(addr.rsplit_once(':')?.0));
+    let own_hosts: Vec<_> = own_hosts.collect();
+    let own = own_hosts.first()?;
+    (!hosts.is_empty() && !own_hosts.iter().any(|host| named.covers(host))).then(|| {
+        format!(
+            "the certificate of {port} names {named}, so clients that connect to {own} will refuse \
+             it; issue one that names this host too, for example with `zabkeeper certs node {own}`"
+        )
+    })
+}
+
 impl fmt::Display for HostNames {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&quote(&self.to_list()))
@@ -78,6 +95,22 @@ mod tests {
     fn names_of(params: &CertificateParams) -> HostNames {
         let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
         HostNames::of(certificate.der(), &CertificateInfo::parse(certificate.der()).unwrap())
+    }
+
+    #[test]
+    fn certificate_for_other_hosts_gets_a_warning() {
+        for (hosts, addrs, is_warned) in [
+            (&["10.0.0.1", "zk1.example"][..], ["0.0.0.0:2281", "10.0.0.4:5003"], true),
+            (&["zk1.example"], ["zk4.example:2281", "zk4.example:5003"], true),
+            (&["10.0.0.4"], ["0.0.0.0:2281", "10.0.0.4:5003"], false),
+            (&["*.Example"], ["[::]:2281", "zk4.example:5003"], false),
+            (&["::1"], ["[::1]:2281", "10.0.0.4:5003"], false),
+            (&[], ["10.0.0.4:2281", "10.0.0.4:5003"], false),
+        ] {
+            let hosts: Vec<_> = hosts.iter().map(ToString::to_string).collect();
+            let warning = other_hosts_warning("the port", &hosts, &addrs);
+            assert_eq!(warning.is_some(), is_warned, "{hosts:?} {addrs:?}");
+        }
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod quorum_stores;
 mod quorum_trust;
 mod zookeeper;
 
+pub use host_names::other_hosts_warning;
 pub use key_store::decode_store;
 pub use quorum_stores::quorum_tls_config;
 pub(crate) use zookeeper::{ListenerStores, ZooKeeperTls};

@@ -14,7 +14,7 @@ use zabkeeper_core::zab::MAX_VOTERS;
 use zabkeeper_runtime_mio::config::{ClientAuth, ServerConfig, TlsConfig};
 use zabkeeper_runtime_mio::storage::OpenError;
 use zabkeeper_server::settings::Settings;
-use zabkeeper_server::settings::{AdminConfig, ZooKeeperConfig};
+use zabkeeper_server::settings::{AdminConfig, ZooKeeperConfig, other_hosts_warning};
 use zabkeeper_server::takeover::has_finished_data;
 use zabkeeper_server::{StartError, check_data_dir};
 
@@ -61,9 +61,10 @@ pub(crate) fn check_options(
     let member = config.membership.members().get(&config.node);
     let member =
         member.ok_or_else(|| format!("{} is not among the configured members", config.node))?;
+    // The ensemble assigns the id of a node that joins it.
+    let id = if endpoints.is_empty() { format!(" {}", config.node) } else { String::new() };
     let mut text = format!(
-        "node {}: election {}, messages {}, requests {}\n",
-        config.node,
+        "node{id}: election {}, messages {}, requests {}\n",
         member.election_addr(),
         member.message_addr(),
         config.request_addr
@@ -94,7 +95,12 @@ pub(crate) fn check_options(
     let listeners = Listener::all(settings, admin);
     check_distinct(&listeners)?;
     if let Some(port) = admin {
-        let changes = if port.token_file.is_some() { "with a token" } else { "not accepted" };
+        let changes = match (port.token_file.is_some(), settings.tls().is_some()) {
+            (true, false) => "with a token",
+            (true, true) => "with a token, or an admin's certificate",
+            (false, true) => "with an admin's certificate",
+            (false, false) => "not accepted",
+        };
         text += &format!("admin port {} (changes: {changes})\n", port.addr);
         if port.token_file.is_some()
             && let Err(error) = port.read_token()
@@ -103,11 +109,11 @@ pub(crate) fn check_options(
         }
     }
     if let Some(tls) = settings.tls() {
-        text += &describe_tls(tls, &mut warnings)?;
+        text += &describe_tls(tls, config, admin, &mut warnings)?;
     }
     if let Some(port) = settings.zookeeper() {
         text += &describe_zookeeper_port(port).map_err(|error| error.to_string())?;
-        text += &describe_zookeeper_tls(port, settings.tls(), &mut warnings)?;
+        text += &describe_zookeeper_tls(port, config, settings.tls(), &mut warnings)?;
     }
     let data_dir = data_dir_state(&config.data_dir);
     let takes_over = replaced.is_some() && !has_finished_data(&config.data_dir);
@@ -116,9 +122,18 @@ pub(crate) fn check_options(
     Ok(Findings { text, warnings, listener_problems, data_dir })
 }
 
-fn describe_tls(tls: &TlsConfig, warnings: &mut Vec<String>) -> Result<String, String> {
+fn describe_tls(
+    tls: &TlsConfig,
+    node: &ServerConfig,
+    admin: Option<&AdminConfig>,
+    warnings: &mut Vec<String>,
+) -> Result<String, String> {
     let certificate = tls.check().map_err(|error| error.to_string())?;
     warnings.extend(certificate.expiry_warning());
+    if let Some(port) = admin {
+        let addrs = [port.addr.as_str(), &node.request_addr];
+        warnings.extend(other_hosts_warning("the admin port", certificate.hosts(), &addrs));
+    }
     Ok(format!("TLS mode {}; {certificate}\n", tls.mode()))
 }
 
@@ -142,6 +157,7 @@ fn describe_zookeeper_port(port: &ZooKeeperConfig) -> io::Result<String> {
 
 fn describe_zookeeper_tls(
     port: &ZooKeeperConfig,
+    node: &ServerConfig,
     node_tls: Option<&TlsConfig>,
     warnings: &mut Vec<String>,
 ) -> Result<String, String> {
@@ -149,6 +165,8 @@ fn describe_zookeeper_tls(
     let certificate = listener.check(node_tls).map_err(|error| error.to_string())?;
     warnings.extend(certificate.expiry_warning());
     warnings.extend(certificate.host_name_warning());
+    let addrs = [listener.addr.as_str(), &node.request_addr];
+    warnings.extend(other_hosts_warning("the ZooKeeper port", certificate.hosts(), &addrs));
     let client_auth = listener.client_auth;
     if client_auth != ClientAuth::Need && node_tls.is_some_and(|it| it.mode().requires_client_tls())
     {

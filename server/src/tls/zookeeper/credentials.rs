@@ -14,6 +14,7 @@ use zabkeeper_runtime_mio::tls::ClientAuth;
 use zabkeeper_runtime_mio::tls::TlsConfig;
 use zabkeeper_runtime_mio::tls::TlsError;
 use zabkeeper_runtime_mio::tls::parts::PemIdentity;
+use zabkeeper_runtime_mio::tls::parts::host_names;
 use zabkeeper_runtime_mio::tls::parts::unix_time;
 use zabkeeper_runtime_mio::tls::parts::{Deadline, describe_remaining};
 use zabkeeper_runtime_mio::tls::parts::{RESERVED_SUFFIX, quote};
@@ -190,11 +191,6 @@ pub struct ZooKeeperCertificate {
     pub(super) client_ca: Deadline,
 }
 
-fn host_names(holder: &CertificateInfo) -> Vec<String> {
-    let names = holder.dns_names.iter().filter(|name| !name.ends_with(RESERVED_SUFFIX));
-    names.cloned().chain(holder.ip_addresses.iter().map(ToString::to_string)).collect()
-}
-
 impl ZooKeeperCertificate {
     /// A warning with its remedy, if the certificate or the CA of clients expires soon. The node
     /// warns of its own.
@@ -208,6 +204,11 @@ impl ZooKeeperCertificate {
         }
         let when = self.client_ca.describe_problem(now)?;
         Some(format!("the last certificate in {} {when}; add a new one", self.ca_setting))
+    }
+
+    /// The host names and IP addresses in the certificate, which Java clients verify.
+    pub fn hosts(&self) -> &[String] {
+        &self.hosts
     }
 
     /// A warning with its remedy, if the certificate names no host.
