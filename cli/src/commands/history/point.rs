@@ -6,6 +6,29 @@ use std::time::{Duration, UNIX_EPOCH};
 use zabkeeper_core::types::{Revision, WallTime};
 use zabkeeper_server::recorder::Point;
 
+/// The layouts of Git, systemd, `date`, Java and HTTP. `OFFSET` stands for each of [`OFFSET_FORMATS`].
+const TIME_LAYOUTS: [&str; 10] = [
+    "%F %T%.f OFFSET",
+    "%F %R OFFSET",
+    "%FT%T%.f OFFSET",
+    "%a %F %T%.f OFFSET",
+    "%a %b %d %T OFFSET %Y",
+    "%a %b %d %I:%M:%S %p OFFSET %Y",
+    "%a %b %d %T %Y OFFSET",
+    "%a %d %b %Y %T OFFSET",
+    "%a %d %b %Y %I:%M:%S %p OFFSET",
+    "%a, %d %b %Y %T OFFSET",
+];
+const OFFSET_FORMATS: [&str; 2] = ["%z", "%:::z"];
+
+/// UTC and GMT are the only names of zones that count, because others, such as CST, are ambiguous.
+fn parse_time(text: &str) -> Option<Timestamp> {
+    let text = text.trim().replace(" UTC", " +0000").replace(" GMT", " +0000");
+    let mut formats =
+        TIME_LAYOUTS.iter().flat_map(|it| OFFSET_FORMATS.map(|to| it.replace("OFFSET", to)));
+    text.parse().ok().or_else(|| formats.find_map(|it| Timestamp::strptime(it, &text).ok()))
+}
+
 pub(super) fn parse_point(text: &str) -> Result<Point, String> {
     let revision = match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
         Some(digits) => u64::from_str_radix(digits, 16),
@@ -14,7 +37,7 @@ pub(super) fn parse_point(text: &str) -> Result<Point, String> {
     if let Ok(revision) = revision {
         return Ok(Point::Revision(Revision::new(revision)));
     }
-    if let Ok(time) = text.parse::<Timestamp>() {
+    if let Some(time) = parse_time(text) {
         let millis = u64::try_from(time.as_millisecond()).unwrap_or_default();
         return Ok(Point::Time(WallTime::from_millis(millis)));
     }
@@ -24,8 +47,8 @@ pub(super) fn parse_point(text: &str) -> Result<Point, String> {
     {
         return Ok(Point::Time(earlier_by(now(), age)));
     }
-    Err("write a revision (8229), a zxid (0x2025), an age (45m), or a time with its offset from UTC \
-         (2027-01-05T09:30:00Z or 2027-01-05T10:30:00+01:00)"
+    Err("write a revision (8229), a zxid (0x2025), an age (45m), or a time with UTC or a numeric \
+         offset (2027-01-05T09:30:00Z or '2027-01-05 10:30:00 +0100')"
         .to_owned())
 }
 
@@ -62,4 +85,47 @@ pub(super) fn describe_point(point: Point) -> String {
 pub(crate) fn format_time(millis: u64) -> String {
     let time = i64::try_from(millis).ok().and_then(|it| Timestamp::from_millisecond(it).ok());
     time.map_or_else(|| format!("{millis} ms after 1970"), |time| format!("{time:.3}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_that_names_its_zone_is_accepted() {
+        let expected = "2027-01-08T21:42:00Z".parse().ok();
+        for text in [
+            "2027-01-08 21:42:00 UTC",
+            "2027-01-08 21:42 UTC",
+            "2027-01-08T21:42:00.000 GMT",
+            "2027-01-09 03:12:00 +0530",
+            "2027-01-09 03:12:00 +05:30",
+            "2027-01-08 22:42:00.000000+01",
+            "Fri 2027-01-08 21:42:00 UTC",
+            "Fri 2027-01-08 18:42:00 -03",
+            "Fri Jan 08 21:42:00 UTC 2027",
+            "Fri Jan  8 09:42:00 PM UTC 2027",
+            "Fri 08 Jan 2027 09:42:00 PM UTC",
+            "Fri  8 Jan 2027 21:42:00 GMT",
+            "Sat Jan 9 03:12:00 2027 +0530",
+            "Fri, 08 Jan 2027 21:42:00 GMT",
+        ] {
+            assert_eq!(parse_time(text), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn time_without_a_certain_zone_is_refused() {
+        for text in [
+            "2027-01-08 21:42:00",
+            "2027-01-08 21:42:00,000",
+            "2027-01-08 21:42:00 CST",
+            "2027-01-08 21:42:00 UTC+1",
+            "Fri Jan 08 21:42:00 CST 2027",
+            "Fri, 08 Jan 2027 21:42:00 CST",
+            "Mon 2027-01-08 21:42:00 UTC",
+        ] {
+            assert!(parse_point(text).is_err(), "{text}");
+        }
+    }
 }
