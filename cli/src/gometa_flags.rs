@@ -26,17 +26,25 @@ pub(super) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Err
     let args: Vec<_> = args.into_iter().collect();
     let name = args.first().and_then(|program| Path::new(program).file_name());
     if name == Some(OsStr::new("gometa")) {
-        return Cli::try_parse_from(translate_gometa_flags(args.get(1..).unwrap_or_default())?);
+        return parse_translated(translate_gometa_flags(args.get(1..).unwrap_or_default())?);
     }
     if !args.get(1).is_some_and(|first| is_gometa_flag(first)) {
         return parse_with_command(&args);
     }
     match translate_gometa_flags(&args[1..]) {
-        Ok(words) => Cli::try_parse_from(words),
+        Ok(words) => parse_translated(words),
         // `-config` may also precede a command, as in `-config FILE get key`.
         Err(_) if names_a_command(&args[1..]) => parse_with_command(&args),
         Err(error) => Err(error),
     }
+}
+
+fn parse_translated(words: Vec<OsString>) -> Result<Cli, Error> {
+    let mut cli = Cli::try_parse_from(words)?;
+    if let command_line::Command::Server(args) = &mut cli.command {
+        args.has_gometa_flags = true;
+    }
+    Ok(cli)
 }
 
 /// Only a single dash counts. Otherwise, `zabkeeper --config FILE` with a forgotten command would

@@ -85,7 +85,7 @@ const METRIC_GROUPS: [(&str, &[&str]); 8] = [
         ],
     ),
     ("The process", &["build", "up", "problem", "turn", "accept", "log"]),
-    ("Data, disk and history", &["revision", "state", "session", "disk", "history"]),
+    ("Data, disk and history", &["revision", "state", "session", "disk", "history", "backup"]),
     ("Clients", &["client", "request", "requests"]),
     ("The ZooKeeper port", &["zookeeper"]),
     ("TLS and access control", &["tls", "reload", "audit", "admin"]),

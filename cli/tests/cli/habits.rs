@@ -35,7 +35,8 @@ fn habits_work_or_get_a_hint_and_change_nothing() {
         ("create -c /new", "--container"),
         ("set -s /apple 2", "--output json"),
         ("put apple 2 --lease=1", "--ttl"),
-        ("getAcl /app", "ZooKeeper client"),
+        ("getAcl /app", "get KEY --acl"),
+        ("setAcl /app world:anyone:r", "ZooKeeper client"),
     ] {
         for output in [run_line(line), run_in_client(line)] {
             assert_eq!(output.exit_code, 2, "{line}: {output:#?}");

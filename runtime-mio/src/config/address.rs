@@ -39,7 +39,8 @@ pub(super) struct RequestAddr {
 pub(super) fn take_request_addr(
     fields: &mut ObjectFields<'_>,
 ) -> Result<Option<RequestAddr>, ConfigError> {
-    let Some(text) = fields.take_string("RequestAddr")? else {
+    // Go writes a field without a value as an empty string.
+    let Some(text) = fields.take_string("RequestAddr")?.filter(|text| !text.is_empty()) else {
         return Ok(None);
     };
     let mut address = text.clone();

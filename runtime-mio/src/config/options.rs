@@ -50,6 +50,8 @@ pub struct ConfigOverrides {
     /// Makes the node add itself to an ensemble as a learner. If the file has no `Join`, the node
     /// joins the ensemble of the nodes in `Peer`, like a gometa watcher.
     pub is_learner: bool,
+    /// Takes a file with neither `Peer` nor `Join` for an ensemble of one, as gometa does.
+    pub allows_missing_peers: bool,
 }
 
 impl ServerOptions {
@@ -121,7 +123,11 @@ impl ServerOptions {
     ) -> Result<Self, ConfigError> {
         let limits = root.clone().take("Limits");
         let clients_bytes = limits.as_ref().and_then(|limits| limits.field("ClientsBytes"));
-        let node = ParsedNode::from_fields(&mut root, overrides.is_learner)?;
+        let node = ParsedNode::from_fields(
+            &mut root,
+            overrides.is_learner,
+            overrides.allows_missing_peers,
+        )?;
         let mut options = Self::from(node.config);
         options.has_wildcard_request_addr = node.has_wildcard_request_addr;
         options.default_clients_bytes = matches!(clients_bytes, None | Some(JsonValue::Null))

@@ -166,7 +166,7 @@ impl JoinConfig {
     fn parse_for_role(file: &str, text: &str, is_learner: bool) -> Result<Self, ConfigError> {
         let mut root = parse_root(file, text)?;
         refuse_security_fields(&mut root)?;
-        let node = ParsedNode::from_fields(&mut root, is_learner)?;
+        let node = ParsedNode::from_fields(&mut root, is_learner, false)?;
         if node.has_wildcard_request_addr {
             let message = "this program accepts no wildcard here, because it does not read the \
                            file with ServerOptions::load; name a real address, and use \
@@ -192,7 +192,11 @@ pub struct ParsedNode {
 
 impl ParsedNode {
     #[doc(hidden)]
-    pub fn from_fields(root: &mut ObjectFields<'_>, is_learner: bool) -> Result<Self, ConfigError> {
+    pub fn from_fields(
+        root: &mut ObjectFields<'_>,
+        is_learner: bool,
+        allows_missing_peers: bool,
+    ) -> Result<Self, ConfigError> {
         let file = root.file();
         let endpoints = take_join_endpoints(root, is_learner)?;
         let is_joining = !endpoints.is_empty();
@@ -206,7 +210,8 @@ impl ParsedNode {
             ConfigError::new(file, "Host.RequestAddr", problem)
         })?;
         let has_wildcard_request_addr = host.has_wildcard_request_addr;
-        let (node, membership) = build_membership(file, host, take_peers(root, is_joining)?)?;
+        let (node, membership) =
+            build_membership(file, host, take_peers(root, is_joining, allows_missing_peers)?)?;
         let data_dir = match take_data_dir(root)? {
             Some(dir) => dir,
             // The ensemble will assign the node's id later, so the directory's name cannot contain
@@ -256,6 +261,7 @@ fn take_join_endpoints(
 fn take_peers(
     root: &mut ObjectFields<'_>,
     is_joining: bool,
+    is_optional: bool,
 ) -> Result<Vec<JsonValue>, ConfigError> {
     match root.take_list("Peer")? {
         Some(_) if is_joining => {
@@ -264,7 +270,7 @@ fn take_peers(
             Err(root.contradiction("Peer", message))
         }
         Some(peers) => Ok(peers),
-        None if is_joining => Ok(Vec::new()),
+        None if is_joining || is_optional => Ok(Vec::new()),
         None => {
             let message = "list the other nodes, or write [] for an ensemble of one";
             Err(root.error("Peer", ConfigErrorKind::Missing(message)))

@@ -6,7 +6,7 @@ use zabkeeper_client::parts::tls::node_name;
 use zabkeeper_tree::api::{AccessName, VerifiedIdentity};
 
 /// All names that Zabkeeper defines end with it.
-pub const RESERVED_SUFFIX: &str = ".zabkeeper.internal";
+const RESERVED_SUFFIX: &str = ".zabkeeper.internal";
 /// Maximum number of names that a log line quotes.
 const MAX_QUOTED_NAMES: usize = 4;
 

@@ -10,7 +10,7 @@ pub use super::handshake::outcome::{Established, TlsSession};
 pub use super::issuers::{Issuers, TrustedCa, ca_names};
 pub use super::lifetime::{Deadline, Lifetime, describe_remaining};
 pub use super::listener::Listener;
-pub use super::names::{RESERVED_SUFFIX, quote};
+pub use super::names::{host_names, quote};
 pub use super::node::node_connector;
 pub use super::port::{FrontendTls, ListenerTls, PortTls};
 pub use super::server_hosts::{HostSource, ServerHosts, normalize_host};

@@ -53,7 +53,7 @@ pub fn load_history_dir(file: &Path, data_dir: Option<&Path>) -> Result<PathBuf,
     if let Some(data_dir) = data_dir {
         return Ok(data_dir.join(DEFAULT_HISTORY_DIR));
     }
-    let mut node = ParsedNode::from_fields(&mut root, false)?.config.server;
+    let mut node = ParsedNode::from_fields(&mut root, false, true)?.config.server;
     node.resolve_data_dir(file, None)?;
     Ok(node.data_dir.join(DEFAULT_HISTORY_DIR))
 }

@@ -50,6 +50,8 @@ pub struct SettingsOverrides {
     pub zookeeper_tls_addr: Option<String>,
     /// See [`ConfigOverrides::is_learner`].
     pub is_learner: bool,
+    /// See [`ConfigOverrides::allows_missing_peers`].
+    pub allows_missing_peers: bool,
 }
 
 impl SettingsOverrides {
@@ -57,6 +59,7 @@ impl SettingsOverrides {
         let mut overrides = ConfigOverrides::default();
         overrides.data_dir.clone_from(&self.data_dir);
         overrides.is_learner = self.is_learner;
+        overrides.allows_missing_peers = self.allows_missing_peers;
         overrides
     }
 }

@@ -124,7 +124,8 @@ fn choose_host(
     endpoints: &mut Vec<String>,
 ) -> Result<Option<InputLine>, Failure> {
     let hosts = endpoints.clone();
-    if hosts.len() < 2 {
+    // A script for gometa names a host even if there is only one.
+    if hosts.len() < 2 && reader.is_terminal() {
         return Ok(None);
     }
     if reader.is_terminal() {

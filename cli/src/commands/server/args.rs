@@ -89,4 +89,6 @@ pub(crate) struct ServerArgs {
     /// Check the file and print what it means, without starting the node
     #[arg(long)]
     pub(crate) check: bool,
+    #[arg(skip)]
+    pub(crate) has_gometa_flags: bool,
 }

@@ -39,7 +39,14 @@ pub(super) fn load_config(
         overrides.zookeeper_addr.clone_from(&args.zookeeper_addr);
         overrides.zookeeper_tls_addr.clone_from(&args.zookeeper_tls_addr);
         overrides.is_learner = args.learner;
-        return load_server_options(file, &overrides);
+        overrides.allows_missing_peers = args.has_gometa_flags;
+        let (settings, replaced) = load_server_options(file, &overrides)?;
+        let is_alone = settings.node().membership.members().len() == 1
+            && settings.options().join_endpoints().is_empty();
+        if args.has_gometa_flags && is_alone && replaced.is_none() {
+            log::warn!("the file lists no Peer, so a node without data forms an ensemble of one");
+        }
+        return Ok((settings, replaced));
     }
     let join = args.join.as_deref().unwrap_or_default();
     let endpoints = endpoint_list(join)

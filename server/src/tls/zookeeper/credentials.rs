@@ -15,9 +15,9 @@ use zabkeeper_runtime_mio::tls::TlsConfig;
 use zabkeeper_runtime_mio::tls::TlsError;
 use zabkeeper_runtime_mio::tls::parts::PemIdentity;
 use zabkeeper_runtime_mio::tls::parts::host_names;
+use zabkeeper_runtime_mio::tls::parts::quote;
 use zabkeeper_runtime_mio::tls::parts::unix_time;
 use zabkeeper_runtime_mio::tls::parts::{Deadline, describe_remaining};
-use zabkeeper_runtime_mio::tls::parts::{RESERVED_SUFFIX, quote};
 
 const CERT_FIELD: &str = CERT_SETTINGS.location;
 const KEY_FIELD: &str = "ZooKeeper.Tls.Key";
