@@ -58,6 +58,15 @@ def try_create(client: KazooClient, path: str) -> str:
         return "NOTREADONLY"
 
 
+def read_only_reports(deployment: Deployment, node: int) -> tuple[bool, bool]:
+    """Whether the status and the metric show read-only mode."""
+    status = deployment.execute(
+        node, *deployment.program, "status", "--config", "zoo.cfg"
+    )
+    metrics = deployment.execute(node, "curl", "--silent", "127.0.0.1:5004/metrics")
+    return "read-only mode" in status[1], "zookeeper_read_only 1\n" in metrics[1]
+
+
 def main(stack: ExitStack, arguments: Namespace) -> str:
     flags = (*JAVA_FLAGS, "-Dreadonlymode.enabled=true")
     deployment = Deployment(
@@ -85,6 +94,7 @@ def main(stack: ExitStack, arguments: Namespace) -> str:
         with super_client(other_server) as writer:
             retry(writer.set, "/config", b"new")
         expect_equal("isro", wire.four_letter_word(server, "isro"), "ro")
+        expect_equal("the reports", read_only_reports(deployment, leader), (True, True))
         expect_equal("the mode in srvr", wire.server_mode(server), None)
         expect_equal("Java's read", java.ask("get /config"), "old")
         expect_equal("kazoo's read", kazoo.get("/config")[0], b"old")
@@ -98,6 +108,7 @@ def main(stack: ExitStack, arguments: Namespace) -> str:
     expect_equal("kazoo's later write", try_create(kazoo, "/kazoo"), "/kazoo")
     expect_equal("Java's later read", java.ask("get /config"), "new")
     expect_equal("Java's handles", java.ask("handles"), handle_count)
+    expect_equal("the reports", read_only_reports(deployment, leader), (False, False))
     return "both clients read during the partition, and wrote after it"
 
 

@@ -24,6 +24,7 @@ mod lock;
 mod lock_job;
 mod old_copies;
 mod recover;
+mod replace;
 mod script;
 mod security;
 mod server;

@@ -164,6 +164,24 @@ fn an_invalid_log_filter_is_reported_and_ignored() {
 }
 
 #[test]
+fn a_file_without_peer_runs_only_with_the_flags_of_gometa() {
+    let mut node = TestNode::new().with(json!({"Peer": null}));
+    let refused = node.run_until_exit();
+    assert!(refused.exit_code == 2 && refused.stderr.contains("Peer"), "{refused:#?}");
+    node.spawn_command(zabkeeper_command(&["-config", &node.config_file]));
+    node.wait_until_serving();
+    node.wait_for_log(&["lists no Peer"]);
+    let mut client = zabkeeper_command(&["-client", "-config", &node.config_file]);
+    let output = to_run_output(&run_with_input(&mut client, b"0\nSet a 1\nGet a\n"));
+    assert_eq!((output.exit_code, output.stdout.as_str()), (0, "1\n"), "{output:#?}");
+
+    let mut peer = TestNode::new().addresses.peer();
+    peer["RequestAddr"] = json!("");
+    let other = TestNode::new().with(json!({"Peer": [peer]}));
+    assert_eq!(run(&["server", "--check", "--config", &other.config_file]).exit_code, 0);
+}
+
+#[test]
 fn config_check_has_no_side_effects() {
     let node = TestNode::new().with(json!({"DataDir": null}));
     let output = run(&["server", "--check", "--config", &node.config_file]);

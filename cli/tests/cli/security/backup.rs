@@ -2,8 +2,8 @@
 
 use super::certificates::Certificates;
 use super::{expect_failure, expect_success};
-use crate::cli_support::{run, run_with_input, to_run_output, zabkeeper_command};
-use crate::support::TestNode;
+use crate::cli_support::{run, run_with_input, to_run_output, wait_until, zabkeeper_command};
+use crate::support::{TestNode, spare_host};
 use serde_json::{Value, json};
 use std::path::Path;
 use zabkeeper_client::parts::tls::{digest_token, parse_token};
@@ -43,6 +43,56 @@ fn users_and_the_access_mode_survive_a_restore_and_a_recovery() {
         );
         expect_success(node.run_as(certs.path("alice"), &["set", "app/key", "new"]));
     }
+}
+
+#[test]
+fn a_backup_is_audited_and_timed_and_its_restore_warns_of_a_lockout() {
+    let certs = Certificates::new();
+    let node = certs.node("require").start();
+    let metrics = || certs.https(&node, Some("admin")).get("/metrics").text();
+    assert!(!metrics().contains("\nzabkeeper_backup_finished_seconds "));
+    for (mode, has_tls, is_warned) in
+        [("log-only", false, false), ("on", true, false), ("on", false, true)]
+    {
+        node.succeed(&["access", mode]);
+        let file = certs.path(&format!("backup-{mode}-{has_tls}"));
+        expect_success(run(&[
+            "backup",
+            &file,
+            "--admin",
+            &node.admin_addr,
+            "--tls",
+            &certs.path("admin"),
+        ]));
+        let target = if has_tls { certs.node("require") } else { TestNode::new() };
+        let output = run(&["restore", &file, "--config", &target.config_file]);
+        assert_eq!(
+            (output.exit_code, output.stderr.contains("has no Tls")),
+            (0, is_warned),
+            "{output:#?}"
+        );
+    }
+    node.wait_for_log(&["audit: ", "admin", "downloads a backup of revision"]);
+    wait_until("the backup is timed", || {
+        metrics().contains("\nzabkeeper_backup_finished_seconds 1")
+    });
+}
+
+#[test]
+fn check_knows_the_certificates_of_admins_and_of_other_hosts() {
+    let certs = Certificates::new();
+    let check = |node: &TestNode| run(&["server", "--check", "--config", &node.config_file]).stdout;
+    let mut node = certs.node("require");
+    let text = check(&node);
+    assert!(text.contains("in order") && text.contains("changes: with an admin's"), "{text}");
+    node.move_to(node.addresses.on(&spare_host().to_string()));
+    node.configure(json!({"Peer": null, "Join": ["127.0.0.1:1"]}));
+    let text = check(&node);
+    assert!(
+        text.contains(&format!("clients that connect to {} will refuse", spare_host())),
+        "{text}"
+    );
+    assert!(text.contains("\nnode: election"), "{text}");
 }
 
 fn check_credentials_of_backups(certs: &Certificates, node: &TestNode) {

@@ -220,3 +220,16 @@ fn deleted_keys_are_found_among_more_hidden_keys_than_a_watch_names() {
     });
     expect_lines(&watch, &["present /app", "deleted /app/z", "deleted /app/a"]);
 }
+
+#[test]
+fn a_batch_has_the_whole_listing_after_a_gap_with_its_deletions() {
+    let dev = ensemble_with(&["app/gone", "app/stays"]);
+    let print_batch =
+        r#"echo $ZABKEEPER_EVENT: $(grep -o '"event":"[a-z]*"\|/app[a-z/]*' | tr -d '"')"#;
+    let watch = start_watch(&dev, &["--batch", "--exec", print_batch], "/app/stays");
+    during_gap(&dev, &watch, || change(&dev, &["delete", "app/gone"]));
+    let listing = "event:present /app event:present /app/stays event:deleted /app/gone";
+    expect_lines(&watch, &[&format!("present: {listing}")]);
+    change(&dev, &["set", "app/stays", "2"]);
+    expect_lines(&watch, &["changed: event:set /app/stays"]);
+}

@@ -77,6 +77,41 @@ fn a_watch_stops_and_continues_between_revisions() {
 }
 
 #[test]
+fn a_batch_is_one_transaction_or_all_current_keys_even_if_there_are_none() {
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let command = "echo $ZABKEEPER_EVENT $ZABKEEPER_KEY $ZABKEEPER_REVISION $(wc -l)";
+    let args = ["watch", "jobs", "--batch", "--exec", command];
+    let watch = |more: &[&str]| dev.run(&[&args[..], more].concat()).stdout;
+    let revision = || dev.run_json(&["get", "/"])["revision"].to_string();
+    assert_eq!(watch(&["--initial", "--count", "0"]), format!("present /jobs {} 0\n", revision()));
+
+    let (start, first) = (set_three_keys(&dev, "jobs"), revision());
+    dev.run_json(&["delete", "jobs/a"]);
+    let second = revision();
+    let expected = format!("changed /jobs {first} 4\nchanged /jobs {second} 1\n");
+    assert_eq!(watch(&["--from", &start, "--count", "5"]), expected);
+    assert_eq!(watch(&["--initial", "--count", "0"]), format!("present /jobs {second} 3\n"));
+    assert_eq!(dev.run(&["watch", "--batch"]).exit_code, 2);
+}
+
+#[test]
+fn the_command_gets_the_endpoints_and_credentials_unless_its_variables_name_another_ensemble() {
+    let dev = DevEnsemble::start(&["--nodes", "1", "--tls"]);
+    dev.run_json(&["set", "key", "value"]);
+    let tls = dev.ready_event["tls"].as_str().unwrap();
+    let watch = |exec: &str| {
+        let connection = ["--endpoints", dev.endpoints(), "--tls", tls];
+        let args = ["watch", "key", "--initial", "--count", "1", "--exec", exec];
+        zabkeeper_command(&[&args[..], &connection].concat())
+    };
+    let get = format!("'{}' get key", env!("CARGO_BIN_EXE_zabkeeper"));
+    assert_eq!(run_with_input(&mut watch(&get), b"").stdout, b"value\n");
+    let mut other = watch("echo $ZABKEEPER_ENDPOINTS $ZABKEEPER_TLS");
+    other.env("ZABKEEPER_ENDPOINTS", "127.0.0.1:1");
+    assert_eq!(run_with_input(&mut other, b"").stdout, b"127.0.0.1:1\n");
+}
+
+#[test]
 fn an_initial_watch_reports_the_current_keys_and_then_the_changes() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     set_three_keys(&dev, "jobs");

@@ -13,7 +13,7 @@ fn hiding_acl() -> Acl {
     Acl::new(vec![AclEntry { permissions: Permissions::ADMIN, id: ZkId::anyone() }])
 }
 
-fn set_acl(key: &str, acl: Acl) -> ZkOp {
+pub(super) fn set_acl(key: &str, acl: Acl) -> ZkOp {
     ZkOp::SetAcl { path: path(key), acl, version: ANY_VERSION }
 }
 

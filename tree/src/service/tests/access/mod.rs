@@ -13,6 +13,7 @@ mod authentication;
 mod catch_up;
 mod credentials;
 mod embedded;
+mod explain;
 mod permissions;
 mod read_only;
 mod strangers;
