@@ -37,6 +37,7 @@ fn node_join_and_admin_settings_parse_from_one_file() {
         zookeeper_addr: None,
         zookeeper_tls_addr: None,
         is_learner: true,
+        allows_missing_peers: false,
     };
     let settings = Settings::load_with_overrides(&path, &overrides).unwrap();
     assert_eq!(settings.node().data_dir, Path::new("/data"));

@@ -89,7 +89,7 @@ impl Replacement {
                 self.input.drop_acl(line)?;
             }
             let (path, is_top) = (path.clone(), *path == self.top);
-            let value = line.as_ref().map(|it| it.value.clone()).unwrap_or_default();
+            let value = line.as_ref().map_or_else(|| Vec::new().into(), |it| it.value.clone());
             let parents = if is_top { ParentPolicy::Make } else { ParentPolicy::Need };
             let mode = line.as_ref().map(|it| it.mode).or(old.map(lifetime)).unwrap_or_default();
             let Some(old) = old else {

@@ -7,6 +7,7 @@ use crate::api::{
     AccessQuery, Acl, AclEntry, CommandError, Explanation, Permissions, ZkId, ZkLifetime, ZkOp,
     ZkRequest,
 };
+use alloc::string::String;
 use proptest::collection::vec as vec_of;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -48,7 +49,7 @@ impl AccessHarness {
                 }
                 Change::CreateEphemeral => ZkOp::Create {
                     parent: path(&key).parent().unwrap(),
-                    name: path(&key).name().to_owned(),
+                    name: path(&key).name().into(),
                     data: None,
                     acl: Acl::new(vec![AclEntry {
                         permissions: Permissions::ALL,
