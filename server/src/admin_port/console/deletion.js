@@ -7,7 +7,7 @@ const deletionLabel = entry => entry.children > 0 ? "Delete all" : "Delete";
 
 function openDeletion(entry, content) {
   deletion = entry;
-  render(byId("deletion-key"), printable(entry.key));
+  render(byId("deletion-key"), printableKey(entry.key));
   const children = formatCount(entry.children, "child", "children");
   render(byId("deletion-scope"),
     entry.children > 0 && `This also deletes its ${children}, and all keys below them. `,
@@ -39,7 +39,7 @@ async function deleteSeenKeys() {
   } else if (newer) {
     // Asking again after each write would make it impossible to delete a busy subtree.
     showDialogNotice("deletion", notice("warn", "Somebody writes below this key, so nothing was deleted",
-      html("bdi", { class: "mono" }, printable(newer)), " was written meanwhile. If you go on, you also delete that ",
+      html("bdi", { class: "mono" }, printableKey(newer)), " was written meanwhile. If you go on, you also delete that ",
       "key, and whatever else is written until then.",
       choices({ "Delete all anyway": () => submitDialog("deletion", deleteKey) })));
   } else {

@@ -3,6 +3,8 @@
 const NO_VALUE = "–";
 /** Control characters, and those that reorder or hide text. */
 const INVISIBLE_CHARACTERS = /[\p{Cc}\u200b\u200e\u200f\u202a-\u202e\u2066-\u2069\ufeff]/gu;
+/** What would make two keys look alike: any blank other than one space between words, and what has no width. */
+const BLANKS_IN_KEYS = /(?<=^|[/ ]) | (?=$|[/ ])|[^\S ]|[\p{Default_Ignorable_Code_Point}\u2800]/gu;
 const HEX_BYTES_PER_LINE = 16;
 const JSON_TOKENS = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:]+/g;
 
@@ -38,17 +40,22 @@ function formatDay(millis) {
 
 const formatTime = millis => `${formatDay(millis)} ${formatClock(millis)}`;
 
+const escapeCharacter = character => `\\u{${character.codePointAt(0).toString(16)}}`;
+
 /** Writes invisible characters as escapes, except for those in `kept`. */
 function printable(text, kept = "") {
-  const escape = character => `\\u{${character.codePointAt(0).toString(16)}}`;
-  return text.replace(INVISIBLE_CHARACTERS, character => kept.includes(character) ? character : escape(character));
+  const replacement = character => kept.includes(character) ? character : escapeCharacter(character);
+  return text.replace(INVISIBLE_CHARACTERS, replacement);
 }
+
+const printableKey = key => printable(key).replace(BLANKS_IN_KEYS, escapeCharacter);
 
 const keyNames = key => key.split("/").filter(name => name);
 const joinKey = names => `/${names.join("/")}`;
 const encodeKey = key => keyNames(key).map(encodeURIComponent).join("/");
 const keyHref = key => `#/keys/${encodeKey(key)}`;
-const keyLink = (key, text = key) => html("a", { href: keyHref(key), class: "mono" }, html("bdi", {}, printable(text)));
+const keyLink = (key, text = key) =>
+  html("a", { href: keyHref(key), class: "mono" }, html("bdi", {}, printableKey(text)));
 
 /** Adds those parameters to a URL that have a value. */
 function withParams(url, params) {

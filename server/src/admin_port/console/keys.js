@@ -103,7 +103,7 @@ function clearKey(key) {
   const crumb = (name, depth) => html("a", {
     href: keyHref(joinKey(names.slice(0, depth))),
     "aria-current": depth === names.length ? "page" : undefined,
-  }, html("bdi", {}, printable(name)));
+  }, html("bdi", {}, printableKey(name)));
   render(byId("breadcrumbs"), crumb("root", 0), names.map((name, index) => ["/", crumb(name, index + 1)]));
   render(byId("keys-notice"), emptyState("Loading …"));
   for (const id of ["children-table", "value", "metadata", "live-state"]) render(byId(id));
@@ -117,7 +117,7 @@ function showKey(key, params, detail, listing, isReadOnly) {
   const page = isProtected ? undefined : listing.value;
   shownKey = { key, entry, isReadOnly };
   const error = detail.error ?? listing.error;
-  const subject = detail.error ? printable(key) : `the keys below ${printable(key)}`;
+  const subject = detail.error ? printableKey(key) : `the keys below ${printableKey(key)}`;
   const failureNotice = error && (error.isMissingKey
     ? notice("neutral", "This key does not exist", "It appears here as soon as it is created.")
     : readFailureNotice(error, subject));
