@@ -57,13 +57,26 @@ function resumeDraft() {
 function setEditorValue(bytes, format) {
   draft.format = format;
   byId("editor-format").value = format;
-  byId("editor-value").value = format === "hex" ? toHex(bytes) : editableText(bytes);
+  const text = editableText(bytes);
+  draft.hasCrlf = format === "text" && hasCrlf(text);
+  draft.isPlainText = text !== null;
+  byId("editor-value").value = format === "hex" ? toHex(bytes) : text;
+  showEditorRemarks();
+}
+
+function showEditorRemarks() {
+  const bytes = isJson(draft.entry?.value) && editorBytes();
+  const breaksJson = bytes && tryParseJson(new TextDecoder().decode(bytes)) === undefined;
+  render(byId("editor-remarks"), breaksJson && [badge("warn", "No longer valid JSON."), " "],
+    draft.hasCrlf && "Lines end with CRLF.", !draft.isPlainText && "A text field would damage this value.");
 }
 
 /** Null if the value is invalid. */
 function editorBytes() {
   const text = byId("editor-value").value;
-  return draft.format === "hex" ? fromHex(text) : new TextEncoder().encode(text);
+  if (draft.format === "hex") return fromHex(text);
+  // A text field turns every line end into LF.
+  return new TextEncoder().encode(draft.hasCrlf ? text.replaceAll("\n", "\r\n") : text);
 }
 
 const showInvalidValue = () =>
@@ -182,6 +195,7 @@ function closeDialogsForLogin() {
 }
 
 onSubmit("editor", () => saveDraft(draft.entry, { ttl: byId("editor-ttl").value.trim() }));
+byId("editor-value").oninput = showEditorRemarks;
 byId("editor-cancel").onclick = () => leaveEditor();
 byId("editor").oncancel = event => {
   event.preventDefault();

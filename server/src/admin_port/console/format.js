@@ -63,14 +63,17 @@ function withParams(url, params) {
   return query ? `${url}${url.includes("?") ? "&" : "?"}${query}` : url;
 }
 
-/** True for a JSON object or array. */
-function isJson(text) {
+/** Undefined if the text is not JSON. */
+function tryParseJson(text) {
   try {
-    return JSON.parse(text) instanceof Object;
+    return JSON.parse(text);
   } catch {
-    return false;
+    return undefined;
   }
 }
+
+/** True for a JSON object or array. */
+const isJson = text => tryParseJson(text) instanceof Object;
 
 /** Changes only white space, because parsing would round numbers and reorder fields. Stops beyond `maxChars`. */
 function indentJson(text, maxChars) {
@@ -100,11 +103,14 @@ function valueBytes(entry) {
   return bytes;
 }
 
-/** Null unless a text field would preserve the bytes: it drops carriage returns, for example. */
+/** True if the text has line ends, and all of them are CRLF. */
+const hasCrlf = text => text.includes("\r\n") && !/\r(?!\n)|(?<!\r)\n/.test(text);
+
+/** Null unless the editor would preserve the bytes. A text field cannot keep mixed line ends, for example. */
 function editableText(bytes) {
   try {
     const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes);
-    return printable(text, "\n\t") === text ? text : null;
+    return printable(text, hasCrlf(text) ? "\r\n\t" : "\n\t") === text ? text : null;
   } catch {
     return null;
   }

@@ -177,7 +177,7 @@ function valueView(entry, indentsJson = false) {
   const isCut = isBinary ? bytes.length > MAX_SHOWN_BINARY_BYTES : value.length > MAX_SHOWN_CHARS;
   const text = isBinary
     ? hexDump(bytes.subarray(0, MAX_SHOWN_BINARY_BYTES))
-    : printable(value.slice(0, MAX_SHOWN_CHARS), "\n\t");
+    : printable(value.slice(0, MAX_SHOWN_CHARS), hasCrlf(value) ? "\r\n\t" : "\n\t");
   return [
     html("pre", { class: isBinary ? "hex" : undefined, tabindex: 0 }, text),
     isCut && hint("This is only the beginning. Download the value to see all of it."),
@@ -198,11 +198,18 @@ function describeAcl({ value, error }) {
   return html("ul", {}, value.acl.map(item));
 }
 
+function describeKind(entry, isJsonValue) {
+  if (entry.value_base64 !== undefined) return "binary";
+  const kind = isJsonValue ? "JSON" : "text";
+  if (editableText(valueBytes(entry)) === null) return `${kind} with special characters`;
+  return hasCrlf(entry.value ?? "") ? `${kind} with CRLF` : kind;
+}
+
 function showDetail(entry) {
   const size = valueBytes(entry).length;
   const isTooLarge = size > MAX_EDITABLE_BYTES;
   const isJsonValue = !isTooLarge && isJson(entry.value);
-  const kind = isJsonValue ? "JSON" : entry.value_base64 === undefined ? "text" : "binary";
+  const kind = describeKind(entry, isJsonValue);
   byId("format-json-field").hidden = !isJsonValue;
   byId("edit-key").hidden = isTooLarge || !(entry.may_set ?? !shownKey.isReadOnly);
   render(byId("value-summary"), `${kind}, ${formatBytes(size)}${isTooLarge ? ", too large to edit here" : ""}`);
