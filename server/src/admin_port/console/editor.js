@@ -1,7 +1,10 @@
 // The dialog that creates and edits keys. Every write is conditional, so it never replaces a change that the user has
 // not seen, and it is safe to repeat if its outcome is unknown. A draft stays until it is saved or discarded.
 
-/** `entry` is the key as it was opened, or null for a new key. `awaitsSignIn` hides the draft behind the login. */
+/**
+ * `entry` is the key as it was opened, or null for a new key. `awaitsSignIn` hides the draft behind the login.
+ * `unansweredUrl` belongs to the latest write whose outcome is unknown.
+ */
 let draft = null;
 
 const hasValue = (entry, bytes) => {
@@ -99,6 +102,9 @@ byId("editor-format").onchange = () => {
 async function saveDraft(seen, { ttl, isConfirmed }) {
   const bytes = editorBytes();
   if (!bytes) return showInvalidValue();
+  if (!draft.entry && byId("editor-key").value.endsWith("/")) {
+    return showEditorNotice(notice("bad", "The key needs a name", "Write it after the last “/”."));
+  }
   const key = draft.entry ? draft.key : joinKey(keyNames(byId("editor-key").value));
   // Even the same value would change the key's revision, renew its time to live, and replace null data.
   const isUnchanged = seen && hasValue(seen, bytes);
@@ -110,7 +116,13 @@ async function saveDraft(seen, { ttl, isConfirmed }) {
   const { error } = isUnchanged
     ? await attempt(`${keyUrl(key)}?meta`, { headers: ifMatch(seen) })
     : await attempt(url, { method: "PUT", headers: ifMatch(seen), body: bytes });
-  if (!error) {
+  if (error?.isOutcomeUnknown && !isUnchanged) draft.unansweredUrl = url;
+  const current = error?.isConflict ? await attempt(`${keyUrl(key)}?meta`) : { error };
+  const isStored = current.value && hasValue(current.value, bytes);
+  // A key that was there before the first attempt to create it is somebody else's, whatever its value.
+  const isSaved = isStored && (seen ? current.value.created === seen.created
+    : draft.unansweredUrl === url && hasLifetime(current.value, ttl));
+  if (!error || isSaved) {
     closeEditor();
     location.hash = keyHref(key);
   } else if (!error.isConflict && !error.isMissingKey) {
@@ -118,18 +130,21 @@ async function saveDraft(seen, { ttl, isConfirmed }) {
       ? notice("bad", "Cannot read this key", sentence(error.message), " Nothing was changed by this attempt.")
       : writeFailureNotice(error, seen ? "change" : "create"));
   } else if (draft.entry) {
-    showEditorNotice(await conflictNotice(seen ?? draft.entry));
+    showEditorNotice(conflictNotice(seen ?? draft.entry, current));
   } else {
-    showEditorNotice(notice("warn", "This key already exists", "Choose another name, or edit that key."));
+    showEditorNotice(notice("warn", "This key already exists", isStored && "It has the same value. ",
+      "Choose another name, or edit that key."));
   }
 }
+
+/** True if the key is of the kind that the editor creates with `ttl`. */
+const hasLifetime = ({ owner }, ttl) => ttl ? Boolean(owner?.time_to_live_ms) : !owner;
 
 const saveChoice = (label, seen, ttl) =>
   choices({ [label]: () => submitDialog("editor", () => saveDraft(seen, { ttl, isConfirmed: true })) });
 
 /** Shows what is stored now, and offers to replace exactly that. */
-async function conflictNotice(seen) {
-  const { value: entry, error } = await attempt(`${keyUrl(draft.key)}?meta`);
+function conflictNotice(seen, { value: entry, error }) {
   if (error?.isMissingKey) {
     return notice("warn", "The key was deleted since you opened it", "This attempt saved nothing. ",
       offerCreation(seen));
