@@ -42,6 +42,10 @@ pub(super) async fn get_status(
         let nodes = status["nodes"].as_array_mut().into_iter().flatten();
         nodes.filter_map(|node| node.get_mut("digest")).for_each(|digest| *digest = Value::Null);
     }
+    // A page cannot see which client certificate its browser has presented.
+    if permit.is_console() {
+        status["caller"] = json!(permit.authenticated_name());
+    }
     Ok(status)
 }
 

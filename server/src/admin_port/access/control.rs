@@ -279,6 +279,12 @@ impl Permit<'_> {
         &self.sender.name
     }
 
+    /// Like [`Self::sender_name`], but `None` if the sender has proven nothing.
+    pub(in crate::admin_port) fn authenticated_name(&self) -> Option<&str> {
+        let is_stranger = matches!(self.sender.privilege, Privilege::None(_));
+        (!is_stranger).then_some(self.sender_name())
+    }
+
     /// True if the request says that it comes from the console. No permission depends on this.
     pub(in crate::admin_port) fn is_console(&self) -> bool {
         self.request.head.headers.contains_key("zabkeeper-console")

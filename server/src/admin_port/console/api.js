@@ -5,6 +5,9 @@ const REQUEST_TIMEOUT_MS = 30000;
 /** A stream sends a keep-alive comment every two seconds. */
 const STREAM_SILENCE_MS = 10000;
 
+/** The pause before a denied read is first repeated. */
+const DENIAL_PAUSE_MS = 3000;
+
 /** The token exists only here, so it is in no URL and no storage, and other pages cannot use it. */
 let token = "";
 /** The token of the node, which shows keys and sessions without the key API. */
@@ -73,6 +76,23 @@ async function request(path, options = {}) {
 /** Like `request`, but returns `{ value }` or `{ error }`. */
 const attempt = (path, options) => request(path, options).then(value => ({ value }), error => ({ error }));
 
+/**
+ * Returns a function like `attempt` for the reads of one view. A permission may be granted at any time, but denials
+ * fill the audit log, so it repeats a denied read only after a pause that doubles each time.
+ */
+function viewReader(signal, denied = new Map()) {
+  const read = url => attempt(url, { signal: AbortSignal.any([signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)]) });
+  return async (url, send = read) => {
+    const last = denied.get(url);
+    if (performance.now() < last?.until) return last.result;
+    const result = await send(url);
+    const pause = last ? 2 * last.pause : DENIAL_PAUSE_MS;
+    if (result.error?.isDenied) denied.set(url, { result, pause, until: performance.now() + pause });
+    else denied.delete(url);
+    return result;
+  };
+}
+
 const keyUrl = key => `v1/kv/${encodeKey(key)}`;
 
 /**
@@ -130,15 +150,18 @@ function takeToken(id) {
   return text;
 }
 
-/** Explains why keys or sessions cannot be shown. */
-function readFailureNotice(error, subject) {
+/** Explains why keys or sessions cannot be shown. `advice` is for a user whose roles do not suffice. */
+function readFailureNotice(error, subject, advice) {
   if (error.isApiOff) {
-    const code = text => html("code", { class: "mono" }, text);
     return notice(keyToken ? "warn" : "neutral", keyToken ? "The token was refused" : "Keys and sessions need a token",
       "The key API is off, so only an admin can read them here. Enter the token in the file ", code("undelete-token"),
       " of the node's data directory, which is ", code("DATADIR/zabkeeper"), " if the node runs from zoo.cfg. That ",
       "token changes at each start, and works only at 127.0.0.1, such as through an SSH tunnel. If the node has an ",
       code("AdminTokenFile"), ", requires TLS or has access control on, enter an admin's token instead.");
+  }
+  if (error.code === "permission_denied") {
+    return notice("warn", `No permission to read ${subject}`, advice ?? sentence(error.message),
+      choices({ "Try again": showView }));
   }
   if (error.isDenied) return notice("warn", `No permission to read ${subject}`, sentence(error.message));
   return notice("bad", `Cannot read ${subject}`, sentence(error.message), " The console keeps trying.");

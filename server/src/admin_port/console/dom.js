@@ -56,6 +56,7 @@ function icon(tone) {
 
 const badge = (tone, text) => html("span", { class: `badge ${tone}` }, icon(tone), text);
 const hint = (...text) => html("span", { class: "hint" }, text);
+const code = text => html("code", { class: "mono" }, text);
 const emptyState = text => html("p", { class: "empty" }, text);
 
 function notice(tone, title, ...body) {

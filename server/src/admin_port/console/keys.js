@@ -24,24 +24,17 @@ async function followKey(key, params, signal) {
   signal.addEventListener("abort", () => clearTimeout(filterTimer));
   byId("filter").value = params.contains ?? "";
   byId("order").value = params.order ?? "name";
-  const read = url => attempt(url, { signal: AbortSignal.any([signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)]) });
-  // Denied requests are not repeated, because they would fill the audit log.
   const denied = new Map();
-  const unlessDenied = async (url, send = read) => {
-    const result = denied.get(url) ?? await send(url);
-    if (result.error?.isDenied) denied.set(url, result);
-    return result;
-  };
+  const read = viewReader(signal, denied);
   let wasProtected = false;
   while (!signal.aborted) {
     const pause = sleep(MIN_RELOAD_INTERVAL_MS);
     // The watch begins before the reads, so no change falls between them. It ends at the first change, because a
     // busy subtree would flood the browser.
-    const { value: watch, error: watchError } = await unlessDenied(`${keyUrl(key)}?watch`, url => watchOnce(url, signal));
+    const { value: watch, error: watchError } = await read(`${keyUrl(key)}?watch`, url => watchOnce(url, signal));
     if (signal.aborted) return;
     const startedAt = performance.now();
-    const [detail, listing] =
-      await Promise.all([readDetail(key, unlessDenied), listChildren(key, params, unlessDenied)]);
+    const [detail, listing] = await Promise.all([readDetail(key, read), listChildren(key, params, read)]);
     const wasSearch = listing.value?.matches !== undefined;
     const searchPause = wasSearch && sleep(SEARCH_PAUSE_FACTOR * (performance.now() - startedAt));
     if (signal.aborted) return;
@@ -120,7 +113,7 @@ function showKey(key, params, detail, listing, isReadOnly) {
   const subject = detail.error ? printableKey(key) : `the keys below ${printableKey(key)}`;
   const failureNotice = error && (error.isMissingKey
     ? notice("neutral", "This key does not exist", "It appears here as soon as it is created.")
-    : readFailureNotice(error, subject));
+    : readFailureNotice(error, subject, "If your roles cover only a subtree, enter its path in “Go to key”."));
   render(byId("keys-notice"), isProtected
     ? notice("warn", "This key is protected", "Its ZooKeeper ACL, not a role, hides its value, its metadata and the ",
       "keys below it. ACLs do not apply to an admin.")

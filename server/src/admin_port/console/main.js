@@ -54,6 +54,7 @@ function start() {
   setLoginVisible(false);
   poll("v1/status", signal, ({ value, error }) => {
     if (value && draft?.awaitsSignIn) resumeDraft();
+    if (value) render(byId("caller"), value.caller && `Signed in as ${printable(value.caller)}`);
     if (value) showStatus(value);
     else if (error.code === "forbidden") askForToken(error.message);
     else showStatusFailure(error);
@@ -86,6 +87,7 @@ function askForToken(reason) {
   byId("sessions").hidden = true;
   clearLoad();
   render(byId("log"));
+  render(byId("caller"));
   document.title = "Zabkeeper";
   setLoginVisible(true);
   byId("login-form").hidden = !isEncrypted;

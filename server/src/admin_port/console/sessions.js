@@ -23,14 +23,14 @@ async function followSessions(params, signal) {
   const page = id ? { limit: 1, after: id - 1n } : { limit: SESSIONS_PER_PAGE, after: params.after };
   const url = withParams("v1/sessions", page);
   render(byId("sessions-notice"), emptyState("Loading …"));
+  const read = viewReader(signal);
   while (!signal.aborted) {
-    const { value, error } = await attempt(url);
+    const { value, error } = await read(url);
     if (signal.aborted) return;
     render(byId("sessions-notice"), error ? readFailureNotice(error, "the sessions") : missingClientsNotice(value));
     byId("key-login").hidden = !error?.needsNodeToken;
     byId("sessions").hidden = !value;
     if (value) showSessions(value, params.after, id);
-    if (error?.isDenied) return;
     await sleep(SESSION_POLL_INTERVAL_MS);
   }
 }

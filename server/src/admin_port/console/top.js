@@ -39,7 +39,7 @@ async function measureLoad() {
 function loadFailureNotice(error) {
   if (!error.isDenied) return notice("bad", "Cannot measure the load", sentence(error.message));
   return notice("warn", "No permission to measure the load", sentence(error.message), " Enter the token here, or run ",
-    html("code", { class: "mono" }, "zabkeeper top"), " on the node's machine.");
+    code("zabkeeper top"), " on the node's machine.");
 }
 
 const addressName = client => client.address ?? "(other)";
