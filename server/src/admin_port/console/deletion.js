@@ -96,7 +96,7 @@ async function deleteKey() {
   } else {
     byId("deletion").close();
     // Leaving the page would interrupt an editor that the user has opened meanwhile.
-    if (!draft) location.hash = keyHref(joinKey(keyNames(key).slice(0, -1)));
+    if (!draft) location.hash = keyHref(parentKey(key));
   }
 }
 

@@ -52,6 +52,7 @@ const printableKey = key => printable(key).replace(BLANKS_IN_KEYS, escapeCharact
 
 const keyNames = key => key.split("/").filter(name => name);
 const joinKey = names => `/${names.join("/")}`;
+const parentKey = key => joinKey(keyNames(key).slice(0, -1));
 const encodeKey = key => keyNames(key).map(encodeURIComponent).join("/");
 const keyHref = key => `#/keys/${encodeKey(key)}`;
 const keyLink = (key, text = key) =>

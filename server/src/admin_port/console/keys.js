@@ -35,7 +35,9 @@ async function followKey(key, params, signal) {
     if (signal.aborted) return;
     const startedAt = performance.now();
     const [detail, listing] = await Promise.all([readDetail(key, read), listChildren(key, params, read)]);
-    const wasSearch = listing.value?.matches !== undefined;
+    const ephemeral = listing.value?.keys.filter(entry => entry.owner?.session).map(entry => entry.key) ?? [];
+    listing.lockStates = await readLockStates(ephemeral, read);
+    const wasSearch = listing.value?.matches !== undefined || ephemeral.some(key => CONTENDER.test(key));
     const searchPause = wasSearch && sleep(SEARCH_PAUSE_FACTOR * (performance.now() - startedAt));
     if (signal.aborted) return;
     const isProtected = isKeyProtected(key, listing);
@@ -60,10 +62,12 @@ async function followKey(key, params, signal) {
   }
 }
 
-/** The value and metadata of a key. If it has an ACL, `acl` is the result of reading that. */
+/** The value and metadata of a key. `acl` and `queue` are the results of reading these, if the key may have them. */
 async function readDetail(key, read) {
   const detail = await read(`${keyUrl(key)}?meta`);
   if (detail.value?.has_acl) detail.value.acl = await read(`${keyUrl(key)}?acl`);
+  const mayBeLock = detail.value?.owner?.session && !isInQueue(key);
+  if (mayBeLock) detail.value.queue = await read(`${keyUrl(key + QUEUE_SUFFIX)}?meta`);
   return detail;
 }
 
@@ -127,7 +131,7 @@ function showKey(key, params, detail, listing, isReadOnly) {
   byId("delete-key").hidden = !(entry?.may_delete ?? (!isReadOnly && !isRoot));
   if (entry) showDetail(entry);
   byId("children").hidden = !page || (page.keys.length === 0 && !isRoot && !params.after && !params.contains);
-  if (page) showChildren(key, { ...params, order: listing.order }, page);
+  if (page) showChildren(key, { ...params, order: listing.order }, page, listing.lockStates);
 }
 
 function valuePreview(entry) {
@@ -136,7 +140,7 @@ function valuePreview(entry) {
   return text && html("bdi", { class: "preview mono" }, printable(text));
 }
 
-function showChildren(key, { after, contains, order }, { keys, next, matches }) {
+function showChildren(key, { after, contains, order }, { keys, next, matches }, lockStates) {
   const [timeColumn, timeField] =
     order?.endsWith("created") ? ["Created", "created_at_ms"] : ["Modified", "modified_at_ms"];
   const noKeys = contains ? "No name contains this text."
@@ -144,7 +148,8 @@ function showChildren(key, { after, contains, order }, { keys, next, matches }) 
   const protectedRow = entry => [keyLink(entry.key, keyNames(entry.key).at(-1)), badge("neutral", "Protected by an ACL")];
   const readableRow = entry => [
     [keyLink(entry.key, keyNames(entry.key).at(-1) + (entry.children > 0 ? "/" : "")),
-      entry.owner?.session && hint("ephemeral, ", sessionLink(entry.owner.session_id))],
+      entry.owner?.session && hint("ephemeral, ", sessionLink(entry.owner.session_id)),
+      lockBadge(lockStates.get(entry.key))],
     valuePreview(entry),
     entry.children > 0 && hint(formatCount(entry.children, "key")),
     html("time", { class: "hint", title: formatTime(entry[timeField]) }, shortTime(entry[timeField])),
@@ -155,6 +160,7 @@ function showChildren(key, { after, contains, order }, { keys, next, matches }) 
     : emptyState(after ? "There are no further keys." : noKeys));
   // An assignment would disturb a user who has opened the list.
   if (order && byId("order").value !== order && document.activeElement !== byId("order")) byId("order").value = order;
+  byId("children-waiters").hidden = !keys.some(entry => entry.owner?.session && !isInQueue(entry.key));
   render(byId("matches"), contains && formatCount(matches, "match", "matches"));
   render(byId("children-pager"), pagerLinks(withParams(keyHref(key), { contains, order }), after, next));
 }
@@ -209,6 +215,7 @@ function showDetail(entry) {
   render(byId("value"), valueView(entry, isJsonValue && byId("format-json").checked));
   const fields = {
     Lifetime: describeLifetime(entry.owner),
+    ...lockFields(entry),
     Modified: [formatTime(entry.modified_at_ms), " ", hint(`revision ${entry.modified}`)],
     Created: [formatTime(entry.created_at_ms), " ", hint(`revision ${entry.created}`)],
     Version: entry.version,

@@ -15,6 +15,7 @@ const SCRIPT: &str = concat!(
     include_str!("api.js"),
     include_str!("charts.js"),
     include_str!("overview.js"),
+    include_str!("locks.js"),
     include_str!("keys.js"),
     include_str!("dialogs.js"),
     include_str!("editor.js"),

@@ -26,11 +26,12 @@ async function followSessions(params, signal) {
   const read = viewReader(signal);
   while (!signal.aborted) {
     const { value, error } = await read(url);
+    const lockStates = await readLockStates(value?.sessions.flatMap(session => session.owned) ?? [], read);
     if (signal.aborted) return;
     render(byId("sessions-notice"), error ? readFailureNotice(error, "the sessions") : missingClientsNotice(value));
     byId("key-login").hidden = !error?.needsNodeToken;
     byId("sessions").hidden = !value;
-    if (value) showSessions(value, params.after, id);
+    if (value) showSessions(value, params.after, id, lockStates);
     await sleep(SESSION_POLL_INTERVAL_MS);
   }
 }
@@ -49,16 +50,16 @@ function clientCells(client) {
   ];
 }
 
-function ownedKeysCell({ keys, owned }) {
+function ownedKeysCell({ keys, owned }, lockStates) {
   if (keys === 0) return hint("none");
   const unlisted = keys - owned.length;
   return [
-    html("ul", {}, owned.map(key => html("li", {}, keyLink(key)))),
+    html("ul", {}, owned.map(key => html("li", {}, keyLink(key), html("div", {}, lockBadge(lockStates.get(key)))))),
     unlisted > 0 && hint(`${formatCount(unlisted, "key")} not shown`),
   ];
 }
 
-function showSessions({ sessions, next }, after, id) {
+function showSessions({ sessions, next }, after, id, lockStates) {
   const shown = sessions.filter(session => !id || session.id === String(id));
   const noSessions = id ? `There is no session ${id} that you may see.` : "There are no sessions that you may see.";
   const row = session => [
@@ -66,7 +67,7 @@ function showSessions({ sessions, next }, after, id) {
     ...clientCells(session.client),
     html("time", { title: formatTime(session.opened_at_ms) }, shortTime(session.opened_at_ms)),
     formatDuration(session.timeout_ms),
-    ownedKeysCell(session),
+    ownedKeysCell(session, lockStates),
   ];
   render(byId("sessions-table"), shown.length > 0
     ? table(["Session", "Client", "User", "Opened", "Timeout", "Locks and registrations"], shown.map(row))
