@@ -34,7 +34,7 @@ function showView() {
   // A browser opens only six connections to a host, so tabs in the background must not keep streams open.
   if (document.hidden || byId("main").hidden) return;
   if (view === "keys") followKey(key, params, viewActivity.signal);
-  if (view === "load" && !loadSample) measureLoad();
+  if (view === "load") openLoad();
   if (view === "sessions") followSessions(params, viewActivity.signal);
 }
 
