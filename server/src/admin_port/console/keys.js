@@ -50,6 +50,7 @@ async function followKey(key, params, signal) {
     }
     // Without the key API, the node refuses watches and writes.
     showKey(key, params, detail, listing, Boolean(watchError?.isApiOff));
+    restorePosition();
     const hasFailed = ({ error }) => error && !error.isMissingKey;
     const isLive = watch && [detail, listing].every(result => !hasFailed(result) || result.error.isDenied);
     const hasState = isProtected || !hasFailed(detail);
@@ -229,7 +230,7 @@ function showDetail(entry) {
 /** Does not assign to `location.hash`, which would take the focus from the field. */
 function applyFilterAndOrder() {
   const params = { contains: byId("filter").value, order: byId("order").value };
-  history.replaceState(null, "", withParams(keyHref(shownKey.key), params));
+  history.replaceState(history.state, "", withParams(keyHref(shownKey.key), params));
   render(byId("matches"), "Searching …");
   showView();
 }

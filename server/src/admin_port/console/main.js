@@ -9,6 +9,27 @@ const isEncrypted = location.protocol === "https:";
 let viewActivity = new AbortController();
 let statusActivity = new AbortController();
 
+/** Where the user has left each entry of the history. The browser would scroll before a view has its data. */
+const positions = new Map();
+let visit = currentVisit();
+/** The position to which the view returns once it has its data. */
+let pendingPosition;
+
+/** An id for the current entry of the history. */
+function currentVisit() {
+  if (!history.state) history.replaceState(Math.random(), "");
+  return history.state;
+}
+
+function restorePosition() {
+  if (!pendingPosition) return;
+  const { top, href } = pendingPosition;
+  pendingPosition = undefined;
+  const link = [...document.querySelectorAll("main a")].find(it => it.href === href && it.checkVisibility());
+  if (document.activeElement.matches("h1")) link?.focus({ preventScroll: true });
+  scrollTo({ top });
+}
+
 /** The fragment is `#/VIEW[/KEY][?PARAMETERS]`. */
 function currentRoute() {
   const [path, query] = location.hash.slice(1).split("?");
@@ -111,9 +132,14 @@ byId("sign-out").onclick = () => location.reload();
 
 addEventListener("hashchange", () => {
   const wasInTabs = byId("tabs").contains(document.activeElement);
+  positions.set(visit, pendingPosition ?? { top: scrollY, href: document.activeElement.href });
+  visit = currentVisit();
+  pendingPosition = positions.get(visit);
   showView();
   // The link that had the focus is gone, so the keyboard continues at the top of the view.
   if (!wasInTabs) byId(`${currentRoute().view}-view`).querySelector("h1").focus();
+  if (!["keys", "sessions"].includes(currentRoute().view)) restorePosition();
 });
 document.addEventListener("visibilitychange", showView);
+history.scrollRestoration = "manual";
 start();

@@ -32,6 +32,7 @@ async function followSessions(params, signal) {
     byId("key-login").hidden = !error?.needsNodeToken;
     byId("sessions").hidden = !value;
     if (value) showSessions(value, params.after, id, lockStates);
+    restorePosition();
     await sleep(SESSION_POLL_INTERVAL_MS);
   }
 }
