@@ -10,6 +10,10 @@ const METER_WARNING_SHARE = 0.9;
 /** A revision has 16 digits after a restore. */
 const MAX_TILE_CHARS = 10;
 
+/** The nodes of the latest status, and the id of the one that serves this page. */
+let knownNodes = [];
+let ownNode;
+
 function assessHealth({ leader, split_brain, nodes, quorum }) {
   if (split_brain) return { tone: "bad", title: "Split brain", text: sentence(split_brain) };
   const serving = nodes.filter(node => node.serving).length;
@@ -39,7 +43,7 @@ function showHealth({ tone, title, text, tolerance }, quorum) {
   const voters = tolerance
     && `${quorum.available.length} of ${formatCount(quorum.voters.length, "voter")} available, ${quorum.size} needed`;
   render(byId("health"), html("section", { class: `health ${tone}` }, icon(tone),
-    html("div", {}, html("h2", {}, title), html("p", {}, text)),
+    html("div", {}, html("h2", {}, title), html("div", {}, text)),
     tolerance && html("div", { class: "tolerance" }, html("strong", {}, tolerance), voters)));
   render(byId("health-badge"), badge(tone, title));
   document.title = `${title} · Zabkeeper`;
@@ -136,6 +140,7 @@ function showNodes({ nodes, quorum, access }) {
 
 function showStatus(status) {
   const health = assessHealth(status);
+  knownNodes = status.nodes;
   byId("ensemble").hidden = false;
   byId("ensemble").classList.remove("stale");
   showHealth(health, status.quorum);
@@ -144,9 +149,30 @@ function showStatus(status) {
   showNodes(status);
 }
 
+/**
+ * No node knows the admin port of another, so these links assume that it is as far from the client port as this
+ * node's is. A proxy or a tunnel hides that distance, and the browser may then not reach the nodes at all.
+ */
+function describeOtherConsoles() {
+  const isLoopback = ({ hostname }) => /^(localhost$|127\.|\[::1\]$)/.test(hostname);
+  const nodes = knownNodes
+    .map(({ node, address }) => ({ node, url: URL.parse(`${location.protocol}//${address ?? ""}`) }))
+    .filter(({ node, url }) => node && url);
+  const own = nodes.find(({ node }) => node === ownNode);
+  const others = nodes.filter(other => other !== own);
+  if (!own || others.length === 0) return knownNodes.length !== 1 && " Try the console of another node.";
+  const isDirect = location.pathname === "/" && location.port && isLoopback(location) === isLoopback(own.url);
+  const item = ({ node, url }) => {
+    url.port = Number(url.port) + Number(location.port) - Number(own.url.port);
+    return html("li", {}, `${node} at `, isDirect ? html("a", { href: url }, url.host) : url.hostname);
+  };
+  return [" The other nodes may still work. Try their consoles",
+    isDirect ? ", which are here if their ports are set up like this node's:" : ":", html("ul", {}, others.map(item))];
+}
+
 function showStatusFailure(error) {
   const reason = error.code ? sentence(error.message) : `This node does not answer: ${error.message}.`;
-  const text = `${reason} The other nodes may still work: open the console of one of them.`;
+  const text = [reason, describeOtherConsoles()];
   showHealth({ tone: "neutral", title: "Status unknown", text });
   byId("ensemble").classList.add("stale");
 }
@@ -160,6 +186,7 @@ function showChanges(tasks) {
 }
 
 function showLog({ node, log }) {
+  ownNode = node ?? ownNode;
   for (const label of document.querySelectorAll(".own-node")) render(label, node ?? "this node");
   const item = ({ at_ms, level, text }) => html("li", { class: { warn: "warn", error: "bad" }[level] },
     html("time", { title: formatTime(at_ms) }, formatClock(at_ms)),
