@@ -6,7 +6,7 @@ use super::handshake::starts_with_handshake;
 use super::response::{self, HttpError, HttpResponse, StreamSlot};
 use super::socket::HttpSocket;
 use super::state::AdminPortState;
-use super::{keys, routes};
+use super::{console, keys, routes};
 use hyper::Request;
 use hyper::body::{Body, Incoming};
 use hyper::header::{HOST, TRANSFER_ENCODING};
@@ -266,7 +266,7 @@ impl HttpConnection<'_> {
             Err(error) => {
                 // Strangers must not keep the slots of users.
                 self.set_key_slot(None);
-                return response::json(Err(error));
+                return console::refusal(head, error);
             }
         };
         let is_serving_probe = &self.protection.is_serving_probe;

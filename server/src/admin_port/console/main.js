@@ -99,7 +99,9 @@ function setLoginVisible(isVisible) {
 function askForToken(reason) {
   statusActivity.abort();
   viewActivity.abort();
-  render(byId("login-message"), !isEncrypted ? "This page needs a token. Open it with https://."
+  const secureUrl = Object.assign(new URL(location), { protocol: "https:" });
+  render(byId("login-message"), !isEncrypted
+    ? ["Signing in needs TLS. Open ", html("a", { href: secureUrl }, secureUrl.origin + secureUrl.pathname), "."]
     : token ? badge("bad", `The token was refused: ${reason}`) : "Enter the token of a user.");
   token = "";
   keyToken = "";

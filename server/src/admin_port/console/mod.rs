@@ -1,8 +1,10 @@
 //! The console: one page for browsers, which loads its data from the port's API.
 
-use super::response::{self, HttpResponse};
+use super::response::{self, HttpError, HttpResponse};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use hyper::header::ACCEPT;
+use hyper::http::request::Parts;
 use ring::digest::{SHA256, digest};
 use std::sync::LazyLock;
 
@@ -46,4 +48,16 @@ static SECURITY_POLICY: LazyLock<String> = LazyLock::new(|| {
 
 pub(super) fn get_page() -> HttpResponse {
     response::html_page(&PAGE, &SECURITY_POLICY)
+}
+
+/// The response to a request that is not authorised. A browser that asks for the page still gets
+/// it, with the error's status, because the page contains no data and links to `https://`.
+pub(super) fn refusal(head: &Parts, error: HttpError) -> HttpResponse {
+    let accepted = head.headers.get(ACCEPT).and_then(|types| types.to_str().ok());
+    if head.uri.path() != "/" || !accepted.is_some_and(|types| types.contains("text/html")) {
+        return response::json(Err(error));
+    }
+    let mut page = get_page();
+    *page.status_mut() = error.status;
+    page
 }
