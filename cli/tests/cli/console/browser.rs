@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 const MAX_TAB_PRESSES: usize = 100;
-const PHONE_WIDTH: u32 = 390;
+const PHONE_WIDTH: u32 = 320;
 const DESKTOP_WIDTH: u32 = 1280;
 
 pub(crate) struct Browser {
@@ -30,12 +30,35 @@ pub(crate) struct Click(Value);
 
 impl Browser {
     pub(crate) fn open(url: &str) -> Self {
+        Self::open_with_profile(url, tempfile::tempdir().unwrap())
+    }
+
+    /// The browser presents the client certificate in `tls_dir`, without asking the user.
+    pub(crate) fn open_with_certificate(url: &str, tls_dir: &str) -> Self {
+        let script = "mkdir -p Default .pki/nssdb && \
+                      certutil -N -d sql:.pki/nssdb --empty-password && \
+                      openssl pkcs12 -export -in \"$0/client.crt\" -inkey \"$0/client.key\" \
+                      -passout pass:test -out client.p12 && \
+                      pk12util -i client.p12 -d sql:.pki/nssdb -W test";
+        let profile = tempfile::tempdir().unwrap();
+        let mut import = Command::new("sh");
+        let output = import.args(["-c", script, tls_dir]).current_dir(&profile).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let rules = json!({"auto_select_certificate": {"*,*": {"setting": {"filters": [{}]}}}});
+        let preferences = json!({"profile": {"content_settings": {"exceptions": rules}}});
+        std::fs::write(profile.path().join("Default/Preferences"), preferences.to_string())
+            .unwrap();
+        Self::open_with_profile(url, profile)
+    }
+
+    fn open_with_profile(url: &str, profile: TempDir) -> Self {
         let script = "exec chromium --headless --no-sandbox --disable-gpu --no-proxy-server \
                       --disable-background-networking --ignore-certificate-errors \
                       --remote-debugging-pipe --user-data-dir=\"$0\" 3<&0 4>&1 >/dev/null 2>&1";
-        let profile = tempfile::tempdir().unwrap();
         let mut command = Command::new("sh");
         command.args(["-c", script]).arg(profile.path());
+        // Chromium looks for client certificates in the home directory.
+        command.env("HOME", profile.path());
         // Otherwise Chromium adds this variable while its other threads read the environment, and
         // occasionally crashes.
         command.env("FC_FONTATIONS", "1");

@@ -14,14 +14,14 @@ const DELETED: &str = "The key was deleted since you opened it";
 const QUESTION: &str = "Discard your changes?";
 
 impl Console {
-    fn with_one_node() -> Self {
+    pub(super) fn with_one_node() -> Self {
         let console = Self::start(&["--nodes", "1"]);
         console.browser.activate("Keys");
         console
     }
 
     /// Waits until the page shows the stored state of the key.
-    fn show(&self, key: &str) {
+    pub(super) fn show(&self, key: &str) {
         self.go_to_key(key);
         let Value::Number(modified) = &self.metadata(key)["modified"] else { panic!("no {key}") };
         let entry = "shownKey.entry";
@@ -29,18 +29,18 @@ impl Console {
             .wait_for(&format!("{entry}?.key === '/{key}' && {entry}.modified === {modified}"));
     }
 
-    fn edit(&self, key: &str, text: &str) {
+    pub(super) fn edit(&self, key: &str, text: &str) {
         self.show(key);
         self.browser.activate("Edit");
         self.browser.fill("Value", text);
     }
 
-    fn metadata(&self, key: &str) -> Value {
+    pub(super) fn metadata(&self, key: &str) -> Value {
         let reply = Http::new(self.dev.admin_addr(0)).get(&format!("/v1/kv/{key}?meta"));
         serde_json::from_str(&reply.text()).unwrap()
     }
 
-    fn exists(&self, key: &str) -> bool {
+    pub(super) fn exists(&self, key: &str) -> bool {
         self.metadata(key)["code"] != "key_not_found"
     }
 
@@ -51,12 +51,12 @@ impl Console {
         assert!(page.contains(text), "{page}");
     }
 
-    fn assert_draft(&self, text: &str) {
+    pub(super) fn assert_draft(&self, text: &str) {
         self.browser.wait_for("document.querySelector('#editor[open]')");
         assert_eq!(self.browser.evaluate("document.querySelector('textarea').value"), text);
     }
 
-    fn discard(&self) {
+    pub(super) fn discard(&self) {
         self.browser.press_escape();
         self.submit("Discard");
     }

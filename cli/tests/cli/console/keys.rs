@@ -13,7 +13,7 @@ impl Console {
         self.browser.press_enter();
     }
 
-    fn wait_for_value(&self, value: &str) {
+    pub(super) fn wait_for_value(&self, value: &str) {
         let shown = "document.querySelector('#value pre').innerText";
         self.browser.wait_for(&format!("{shown} === {}", json!(value)));
     }
@@ -142,13 +142,13 @@ pub(super) fn preserves_binary_values(console: &Console) {
     browser.assert_fits_phone();
     browser.activate("Edit");
     assert_eq!(browser.evaluate("document.activeElement.value"), "ff 00 61");
-    browser.fill("Value", "61 0d 0a");
+    browser.fill("Value", "61 0d 62");
     console.submit("Save");
-    assert_eq!(console.stored_value("binary"), "a\r\n");
+    assert_eq!(console.stored_value("binary"), "a\rb");
     // A text field would drop the carriage return.
-    console.wait_for_value("a\\u{d}\n");
+    console.wait_for_value("a\\u{d}b");
     browser.activate("Edit");
-    assert_eq!(browser.evaluate("document.activeElement.value"), "61 0d 0a");
+    assert_eq!(browser.evaluate("document.activeElement.value"), "61 0d 62");
     browser.press_escape();
 }
 

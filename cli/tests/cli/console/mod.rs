@@ -4,8 +4,11 @@
 
 pub(crate) mod browser;
 mod choices;
+mod editor;
 mod keys;
+mod locks;
 mod proxy;
+mod views;
 
 use crate::cli_support::{DevEnsemble, TestProcess, send_signal};
 use crate::support::http_get;
@@ -148,6 +151,9 @@ fn tells_degraded_from_down(console: &Console) {
     // `dev` would end with its last node, and the ensemble of another test could take the ports.
     send_signal(dev.process.child.id(), "STOP");
     send_signal(dev.pids()[0], "KILL");
-    browser.wait_for_text("Status unknown");
+    let page = browser.wait_for_text("Status unknown");
+    // Behind a proxy, the page cannot tell the addresses of the other consoles.
+    let link_count = browser.evaluate("document.querySelectorAll('#health a').length");
     send_signal(dev.process.child.id(), "CONT");
+    assert!(page.contains("n2 at 127.0.0.1") && link_count == 0, "{page}");
 }

@@ -91,3 +91,73 @@ fn the_console_acts_as_the_user_of_its_token() {
     sign_in(&browser, &token);
     browser.wait_for_text("The key API is off, so only an admin");
 }
+
+#[test]
+#[ignore = "needs chromium"]
+fn the_console_guides_a_user_with_a_role_for_one_subtree() {
+    let certs = Certificates::new();
+    let node = certs.node("require").with(json!({"AdminKeyApi": true})).start();
+    node.succeed(&["set", "shared/motto", "first"]);
+    node.succeed(&["role", "add", "reader", "read,watch:/shared"]);
+    let token = node.succeed(&["user", "add", "carol", "--role", "reader"]);
+    node.succeed(&["access", "on"]);
+
+    // Only a browser that asks for the page gets HTML.
+    node.http().get("/").expect_error(403, "forbidden");
+    node.http().with("Accept", "text/html").get("/v1/status").expect_error(403, "forbidden");
+    let browser = Browser::open(&format!("http://{}/#/keys/", node.admin_addr));
+    assert!(!browser.wait_for_text("Signing in needs TLS").contains("Token"));
+    browser.assert_fits_phone();
+    browser.save_screenshot("plain-http");
+    browser.activate(&format!("https://{}/", node.admin_addr));
+    assert!(!browser.wait_for_text("Enter the token").contains("Signed in"));
+
+    sign_in(&browser, &token);
+    browser.wait_for_text("Signed in as user carol");
+    browser.wait_for_text("If your roles cover only a subtree");
+    browser.assert_fits_phone();
+    browser.save_screenshot("subtree-user");
+
+    // Each denial is audited, so the pauses between the attempts grow.
+    let reads = "performance.getEntriesByName(location.origin + '/v1/kv/?meta').slice(-3)";
+    browser.evaluate("performance.clearResourceTimings()");
+    browser.activate("Try again");
+    browser.wait_for(&format!("{reads}.length === 3"));
+    browser.wait_for(&format!("{reads}[2]?.startTime - {reads}[1].startTime >= 6000"));
+
+    node.succeed(&["role", "grant", "reader", "read,watch:/"]);
+    assert!(!browser.wait_for_text("shared/").contains("No permission"));
+    node.succeed(&["user", "delete", "carol"]);
+    assert!(!browser.wait_for_text("The token was refused").contains("Signed in"));
+}
+
+#[test]
+#[ignore = "needs chromium and pk12util"]
+fn the_console_acts_as_the_user_of_a_client_certificate() {
+    let certs = Certificates::new();
+    let node = certs.node("require").with(json!({"AdminKeyApi": true})).start();
+    node.succeed(&["set", "shared/motto", "first"]);
+    node.succeed(&["set", "private/password", "hunter2"]);
+    node.succeed(&["role", "add", "writer", "read,write,watch:/shared"]);
+    node.succeed(&["user", "add", "alice", "--role", "writer", "--no-token"]);
+    node.succeed(&["access", "on"]);
+
+    let url = format!("https://{}/#/keys/private/password", node.admin_addr);
+    let browser = Browser::open_with_certificate(&url, &certs.path("alice"));
+    browser.wait_for_text("Signed in as user alice");
+    let page = browser.wait_for_text("No permission to read /private/password");
+    // A page cannot make the browser forget a certificate.
+    assert!(!page.contains("hunter2") && !page.contains("Sign out"), "{page}");
+    go_to_key(&browser, "shared/motto");
+    browser.wait_for_text("first");
+    browser.activate("Edit");
+    browser.fill("Value", "second");
+    browser.activate("Save");
+    browser.wait_for("!document.querySelector('dialog[open]')");
+    assert_eq!(node.succeed(&["get", "shared/motto"]), "second\n");
+    browser.save_screenshot("certificate");
+
+    node.succeed(&["user", "delete", "alice"]);
+    let page = browser.wait_for_text("Enter the token");
+    assert!(!page.contains("second") && !page.contains("Signed in"), "{page}");
+}
