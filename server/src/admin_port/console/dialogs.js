@@ -1,9 +1,6 @@
 // What the dialogs share. An input that was meant for one button must never press another. So no button changes its
 // meaning: a new choice is a new button in a notice, and the focus goes to the text of that notice.
 
-// The linter sees one file at a time, but the other scripts of the page use these names.
-/* oxlint-disable no-unused-vars */
-
 /** A click this close to the previous one, in space and in time, repeats it. */
 const REPEATED_CLICK_PIXELS = 16;
 const REPEATED_CLICK_MS = 1000;

@@ -1,8 +1,5 @@
 // Tells who holds a lock and who waits for it, as far as the keys show that.
 
-// The linter sees one file at a time, but the other scripts of the page use these names.
-/* oxlint-disable no-unused-vars */
-
 /** The queue of a fair lock is a sibling of its key. The holder has no ticket in it. */
 const QUEUE_SUFFIX = ".lock-queue";
 const TICKET = /\.lock-queue\/ticket-\d{10}$/;

@@ -6,7 +6,6 @@ let loadSample = null;
 /** The token of the admin port. It is sent only with measurements, because it may not allow writes. */
 let loadToken = "";
 
-// oxlint-disable-next-line no-unused-vars -- main.js calls it
 function clearLoad() {
   loadSample = null;
   loadToken = "";
@@ -17,7 +16,6 @@ function clearLoad() {
 }
 
 /** The previous sample may be hours old. */
-// oxlint-disable-next-line no-unused-vars -- main.js calls it
 function openLoad() {
   loadSample = null;
   byId("load").hidden = true;
