@@ -89,7 +89,7 @@ fn text_keeps_its_line_ends(console: &Console) {
     browser.wait_for_text("text with special characters");
     browser.activate("Edit");
     console.assert_draft("61 0d 0a 62 0a");
-    browser.wait_for_text("A text field would damage this value");
+    browser.wait_for_text("The stored value is not plain text");
     console.submit("Cancel");
 }
 

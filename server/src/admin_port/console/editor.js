@@ -16,7 +16,8 @@ function openEditor(key, entry) {
   if (draft) return resumeDraft();
   draft = { key, entry, format: "text", awaitsSignIn: false };
   const bytes = valueBytes(entry ?? {});
-  setEditorValue(bytes, editableText(bytes) === null ? "hex" : "text");
+  draft.wasPlainText = editableText(bytes) !== null;
+  setEditorValue(bytes, draft.wasPlainText ? "text" : "hex");
   byId("editor-key").value = key;
   byId("editor-key").readOnly = Boolean(entry);
   byId("editor-ttl").value = "";
@@ -62,7 +63,6 @@ function setEditorValue(bytes, format) {
   byId("editor-format").value = format;
   const text = editableText(bytes);
   draft.hasCrlf = format === "text" && hasCrlf(text);
-  draft.isPlainText = text !== null;
   byId("editor-value").value = format === "hex" ? toHex(bytes) : text;
   showEditorRemarks();
 }
@@ -71,7 +71,7 @@ function showEditorRemarks() {
   const bytes = isJson(draft.entry?.value) && editorBytes();
   const breaksJson = bytes && tryParseJson(new TextDecoder().decode(bytes)) === undefined;
   render(byId("editor-remarks"), breaksJson && [badge("warn", "No longer valid JSON."), " "],
-    draft.hasCrlf && "Lines end with CRLF.", !draft.isPlainText && "A text field would damage this value.");
+    draft.hasCrlf && "Lines end with CRLF.", !draft.wasPlainText && "The stored value is not plain text.");
 }
 
 /** Null if the value is invalid. */
