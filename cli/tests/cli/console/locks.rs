@@ -51,6 +51,8 @@ fn the_console_shows_the_queue_of_a_fair_lock() {
     let _holder = console.hold(&["jobs/report", "--fair"]);
     console.show("jobs");
     browser.wait_for_text("only if they use --fair");
+    // Without a queue, the key could also be a registration.
+    console.wait_for_marks(ROWS, "-");
     console.show("jobs/report");
     assert!(!browser.wait_for_text("Other waiters store nothing").contains("in the queue"));
 
@@ -64,9 +66,12 @@ fn the_console_shows_the_queue_of_a_fair_lock() {
     browser.save_screenshot("fair-queue");
     browser.activate("/jobs/report");
     browser.wait_for_text("2 in the queue");
+    console.show("jobs");
+    console.wait_for_marks(ROWS, "Holds the lock, -");
+    browser.save_screenshot("fair-parent");
 
     browser.activate("Sessions");
-    console.wait_for_marks(OWNED_KEYS, "-, Waits, Waits");
+    console.wait_for_marks(OWNED_KEYS, "Holds the lock, Waits, Waits");
     browser.wait_for_text("only if they use --fair");
     browser.assert_fits_phone();
     browser.save_screenshot("fair-sessions");

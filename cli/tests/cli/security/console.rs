@@ -120,8 +120,9 @@ fn the_console_guides_a_user_with_a_role_for_one_subtree() {
 
     // Each denial is audited, so the pauses between the attempts grow.
     let reads = "performance.getEntriesByName(location.origin + '/v1/kv/?meta').slice(-3)";
-    browser.evaluate("performance.clearResourceTimings()");
+    browser.evaluate("performance.clearResourceTimings(); window.oldView = viewActivity.signal");
     browser.activate("Try again");
+    assert_eq!(browser.evaluate("oldView.aborted"), true);
     browser.wait_for(&format!("{reads}.length === 3"));
     browser.wait_for(&format!("{reads}[2]?.startTime - {reads}[1].startTime >= 6000"));
 

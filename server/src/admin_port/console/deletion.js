@@ -12,7 +12,7 @@ function openDeletion(entry, content) {
   render(byId("deletion-key"), printableKey(entry.key));
   const children = formatCount(entry.children, "child", "children");
   render(byId("deletion-scope"),
-    entry.children > 0 && `This also deletes its ${children}, and all keys below them.`,
+    entry.children > 0 && `This also deletes its ${children}, and all keys further down.`,
     entry.owner?.session && `Session ${entry.owner.session_id} loses this lock or registration for good.`);
   render(byId("deletion-owned"), entry.children > 0 && html("p", {}, hint("Looking for locks below this key …")));
   byId("deletion-undo").hidden = Boolean(entry.owner?.session);

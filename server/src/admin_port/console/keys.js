@@ -36,7 +36,7 @@ async function followKey(key, params, signal) {
     const startedAt = performance.now();
     const [detail, listing] = await Promise.all([readDetail(key, read), listChildren(key, params, read)]);
     const ephemeral = listing.value?.keys.filter(entry => entry.owner?.session).map(entry => entry.key) ?? [];
-    listing.lockStates = await readLockStates(ephemeral, read);
+    listing.lockStates = await readLockStates(ephemeral, read, listing.value?.keys.map(entry => entry.key));
     const wasSearch = listing.value?.matches !== undefined || ephemeral.some(key => CONTENDER.test(key));
     const searchPause = wasSearch && sleep(SEARCH_PAUSE_FACTOR * (performance.now() - startedAt));
     if (signal.aborted) return;

@@ -12,9 +12,14 @@ const MAX_READ_CONTENDERS = 200;
 
 const isInQueue = key => TICKET.test(key) || CONTENDER.test(key);
 
-/** Maps the keys of contenders to true if they hold their lock, and to false if they wait. `keys` are ephemeral. */
-async function readLockStates(keys, read) {
+/**
+ * Maps ephemeral `keys` to true if they hold a lock, and to false if they wait for one. Only its queue tells a fair
+ * lock from a registration, so the holder is marked if a ticket is among the keys, or the queue among `siblings`.
+ */
+async function readLockStates(keys, read, siblings = []) {
   const states = new Map(keys.filter(key => TICKET.test(key)).map(key => [key, false]));
+  const queues = new Set([...siblings, ...[...states.keys()].map(parentKey)]);
+  for (const key of keys) if (queues.has(key + QUEUE_SUFFIX)) states.set(key, true);
   const locks = new Set(keys.filter(key => CONTENDER.test(key)).map(parentKey));
   for (const lock of [...locks].slice(0, MAX_READ_QUEUES)) {
     // The shown keys may be filtered, or be a later page, so they do not tell who is first.

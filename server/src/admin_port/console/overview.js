@@ -166,8 +166,8 @@ function describeOtherConsoles() {
     url.port = Number(url.port) + Number(location.port) - Number(own.url.port);
     return html("li", {}, `${node} at `, isDirect ? html("a", { href: url }, url.host) : url.hostname);
   };
-  return [" The other nodes may still work. Try their consoles",
-    isDirect ? ", which are here if their ports are set up like this node's:" : ":", html("ul", {}, others.map(item))];
+  const advice = isDirect ? "If they are set up like this node, these are their consoles:" : "Try their consoles:";
+  return [html("p", {}, "The other nodes may still work. ", advice), html("ul", {}, others.map(item))];
 }
 
 function showStatusFailure(error) {
