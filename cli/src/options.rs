@@ -151,20 +151,6 @@ impl Args for ConnectOptions {
     }
 }
 
-/// See [`ConnectOptions::child_variables`].
-#[derive(Debug, Default)]
-pub(super) struct ChildVariables {
-    tls: Vec<(&'static str, String)>,
-    sets_endpoints: bool,
-}
-
-impl ChildVariables {
-    pub(super) fn with_endpoints(&self, endpoints: &[String]) -> Vec<(&'static str, String)> {
-        let endpoints = self.sets_endpoints.then(|| (ENDPOINTS_ENV_VAR, endpoints.join(",")));
-        self.tls.iter().cloned().chain(endpoints).collect()
-    }
-}
-
 impl ConnectOptions {
     /// The configuration of the node whose history `--at` reads.
     pub(crate) fn node_config(&self) -> Result<Option<PathBuf>, Failure> {
@@ -243,12 +229,18 @@ impl ConnectOptions {
     /// The variables with which a child process reaches this ensemble. A variable that is already
     /// set keeps its value, because the child may use another ensemble. The credentials are passed
     /// on only with the endpoints of their ensemble.
-    pub(super) fn child_variables(&self) -> Result<ChildVariables, Failure> {
+    pub(super) fn child_variables(
+        &self,
+        endpoints: &[String],
+    ) -> Result<Vec<(&'static str, String)>, Failure> {
         if self.overrides_variables() {
-            return Ok(ChildVariables::default());
+            return Ok(Vec::new());
         }
-        let sets_endpoints = std::env::var_os(ENDPOINTS_ENV_VAR).is_none();
-        Ok(ChildVariables { tls: self.tls_variables()?, sets_endpoints })
+        let mut variables = self.tls_variables()?;
+        if std::env::var_os(ENDPOINTS_ENV_VAR).is_none() {
+            variables.push((ENDPOINTS_ENV_VAR, endpoints.join(",")));
+        }
+        Ok(variables)
     }
 
     /// The options of the client library, from the command line and the environment.

@@ -23,24 +23,18 @@ pub(super) fn import(mut input: Input, connect: &ConnectOptions) -> Result<(), F
     let mut last_report_at = Instant::now();
     while let Some(key) = input.next_key().map_err(|it| batch.add_progress_to_failure(it))? {
         input.drop_acl(&key).map_err(|it| batch.add_progress_to_failure(it))?;
-        let ImportedKey { path, value, mode, .. } = key;
-        match mode {
-            CreateMode::TtlMillis(millis) => {
-                batch.write_with_ttl(&path, value, Duration::from_millis(millis))?;
-            }
-            CreateMode::Container => batch.add_container(&path, value)?,
-            _ => batch.add(path, value)?,
+        match key.mode {
+            CreateMode::Persistent => batch.add(key.path, key.value)?,
+            _ => batch.write_with_lifetime(key)?,
         }
         if last_report_at.elapsed() >= PROGRESS_INTERVAL {
             last_report_at = Instant::now();
-            output::print_stderr(format_args!(
-                "zabkeeper: {}",
-                pluralize(batch.written_key_count, "key")
-            ));
+            let keys = pluralize(batch.written_key_count, "key");
+            output::print_stderr(format_args!("zabkeeper: {keys}"));
         }
     }
     batch.flush()?;
-    input.report_omissions();
+    input.omissions.report();
     print_summary(&batch, connect.output)
 }
 
@@ -56,16 +50,11 @@ fn print_summary(batch: &BatchWriter, format: OutputFormat) -> Result<(), Failur
         let remedy = "to make a key permanent, delete it before the import";
         output::print_stderr(format_args!("zabkeeper: {keys} kept a limited lifetime; {remedy}"));
     }
-    let written_keys = batch.written_key_count;
-    match format {
-        OutputFormat::Text => output::print_stderr(format_args!(
-            "zabkeeper: imported {}",
-            pluralize(written_keys, "key")
-        )),
-        OutputFormat::Json => {
-            output::print_json(&mut io::stdout().lock(), json!({"keys": written_keys}))?
-        }
+    let count = batch.written_key_count;
+    if format == OutputFormat::Json {
+        return Ok(output::print_json(&mut io::stdout().lock(), json!({"keys": count}))?);
     }
+    output::print_stderr(format_args!("zabkeeper: imported {}", pluralize(count, "key")));
     Ok(())
 }
 
@@ -105,37 +94,25 @@ impl BatchWriter {
         Ok(())
     }
 
-    /// Writes the collected keys first. Then writes this key, with a time to live if possible.
-    fn write_with_ttl(
-        &mut self,
-        path: &Path,
-        value: Payload,
-        time_to_live: Duration,
-    ) -> Result<(), Failure> {
+    /// Writes the collected keys, and then this key. Only a new key can get a lifetime, so a key
+    /// that cannot be created again only gets the value.
+    fn write_with_lifetime(&mut self, key: ImportedKey) -> Result<(), Failure> {
         self.flush()?;
-        let written = match self.client.set_with_ttl(path, value.clone(), time_to_live) {
-            // Only a new key can get a time to live. This key has children or an ACL, so it cannot
-            // be deleted and created again: only set its value.
-            Err(ClientError::Rejected(RejectReason::HasChildren) | ClientError::HasAcl) => {
-                self.ttl_failure_count += 1;
-                self.client.set(path, value)
+        let (client, path, value) = (&mut self.client, &key.path, key.value.clone());
+        let mut written = match key.mode {
+            CreateMode::TtlMillis(ms) => {
+                client.set_with_ttl(path, value, Duration::from_millis(ms))
             }
-            written => written,
+            mode => client.create_with_mode(path, value, mode),
         };
-        written.map_err(|error| self.add_progress_to_failure(keys::key_failure(path, error)))?;
-        self.written_key_count += 1;
-        Ok(())
-    }
-
-    /// Writes the collected keys first. Then creates this key as a container. If it already exists,
-    /// only sets its value.
-    fn add_container(&mut self, path: &Path, value: Payload) -> Result<(), Failure> {
-        self.flush()?;
-        let written = match self.client.create_with_mode(path, value.clone(), CreateMode::Container)
+        if let Err(
+            ClientError::Rejected(RejectReason::Exists | RejectReason::HasChildren)
+            | ClientError::HasAcl,
+        ) = written
         {
-            Err(ClientError::Rejected(RejectReason::Exists)) => self.client.set(path, value),
-            written => written,
-        };
+            self.ttl_failure_count += usize::from(key.mode != CreateMode::Container);
+            written = client.set(path, key.value);
+        }
         written.map_err(|error| self.add_progress_to_failure(keys::key_failure(path, error)))?;
         self.written_key_count += 1;
         Ok(())
@@ -145,10 +122,8 @@ impl BatchWriter {
     fn add_progress_to_failure(&self, Failure { code, message: text }: Failure) -> Failure {
         let code = keys::partial_failure_code(self.written_key_count, code);
         let verb = if self.written_key_count == 1 { "was" } else { "were" };
-        Failure::new(
-            code,
-            format_args!("{text}; {} {verb} imported", pluralize(self.written_key_count, "key")),
-        )
+        let keys = pluralize(self.written_key_count, "key");
+        Failure::new(code, format_args!("{text}; {keys} {verb} imported"))
     }
 
     fn flush(&mut self) -> Result<(), Failure> {

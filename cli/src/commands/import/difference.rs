@@ -1,14 +1,18 @@
 //! The keys in which a file differs from the ensemble.
 
-use super::input::ImportedKey;
+use super::input::{ImportedKey, Input};
 use crate::exit::Failure;
-use crate::keys::printable_path;
+use crate::keys::{key_failure, printable_path};
+use crate::options::ConnectOptions;
 use crate::output::{self, OutputFormat};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};
-use zabkeeper_core::types::Revision;
+use zabkeeper_client::{AsyncClient, ClientError};
+use zabkeeper_core::types::{ReadLevel, Revision};
 use zabkeeper_tree::api::{CreateMode, KeyValue, Owner, Path};
+
+const MAX_READS_IN_FLIGHT: usize = 128;
 
 /// The keys of a file. The parents for which it has no line are `None`.
 #[derive(Default)]
@@ -88,4 +92,38 @@ impl Difference {
         output::print_stderr(format_args!("zabkeeper: {summary}"));
         Ok(())
     }
+}
+
+/// Prints what a plain import would change. Reads each key of the file, because a listing of their
+/// common parent could be far larger.
+pub(super) fn preview_import(mut input: Input, connect: &ConnectOptions) -> Result<(), Failure> {
+    let mut file = FileKeys::default();
+    while let Some(key) = input.next_key()? {
+        input.drop_acl(&key)?;
+        file.insert(key, &Path::root());
+    }
+    let client = AsyncClient::open(connect.options()?)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+    let mut difference = Difference::default();
+    for keys in Vec::from_iter(file.0).chunks(MAX_READS_IN_FLIGHT) {
+        let reads = keys.iter().map(|(path, _)| client.get(path, ReadLevel::Linearizable));
+        for ((path, key), read) in keys.iter().zip(Vec::from_iter(reads)) {
+            let current = match runtime.block_on(read) {
+                // A role for a subtree does not cover its parents.
+                Err(ClientError::PermissionDenied) if key.is_none() => continue,
+                read => read.map_err(|error| key_failure(path, error))?.answer,
+            };
+            let Some(current) = current else {
+                difference.added.push(path.clone());
+                continue;
+            };
+            let Some(key) = key else { continue };
+            let sets_ttl = matches!(key.mode, CreateMode::TtlMillis(_));
+            if !has_value(&current, &key.value) || sets_ttl && key.mode != lifetime(&current) {
+                difference.changed.push(path.clone());
+            }
+        }
+    }
+    input.omissions.report();
+    difference.print(None, connect.output)
 }

@@ -50,12 +50,12 @@ pub(super) struct ImportedKey {
 }
 
 pub(super) struct Input {
-    pub(super) name: String,
+    name: String,
     reader: Box<dyn BufRead>,
     line: Vec<u8>,
     line_number: u64,
     drops_acls: bool,
-    omissions: Omissions,
+    pub(super) omissions: Omissions,
 }
 
 impl Input {
@@ -117,10 +117,6 @@ impl Input {
         }
         self.omissions.acl_count += u64::from(key.has_acl);
         Ok(())
-    }
-
-    pub(super) fn report_omissions(&self) {
-        self.omissions.report();
     }
 }
 
@@ -256,7 +252,7 @@ impl ImportLine {
 
 /// What the input had, but the import has left out.
 #[derive(Default)]
-struct Omissions {
+pub(super) struct Omissions {
     ephemeral_count: u64,
     acl_count: u64,
     has_sequence_counters: bool,
@@ -276,7 +272,7 @@ impl Omissions {
         }
     }
 
-    fn report(&self) {
+    pub(super) fn report(&self) {
         if self.ephemeral_count > 0 {
             let keys = pluralize(self.ephemeral_count, "ephemeral key");
             output::print_stderr(format_args!("zabkeeper: left out {keys}"));

@@ -3,16 +3,13 @@
 mod batches;
 mod difference;
 mod input;
-mod preview;
 mod replace;
 
 use crate::exit::Failure;
 use crate::keys::parse_list_path;
 use crate::options::ConnectOptions;
 use clap::Args;
-use clap::builder::NonEmptyStringValueParser;
 use input::Input;
-use replace::Replacement;
 use std::path::PathBuf;
 
 #[derive(Args, Debug)]
@@ -36,7 +33,7 @@ pub(crate) struct ImportArgs {
     /// The file with the keys; - for stdin
     file: PathBuf,
     /// Make this key and the keys below it equal to the file, and remove those that the file lacks
-    #[arg(long, value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "KEY", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     replace: Option<String>,
     /// With --replace: accept a file without keys, which removes all keys below KEY
     #[arg(long, requires = "replace")]
@@ -56,10 +53,8 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
     let top = args.replace.as_deref().map(parse_list_path).transpose()?;
     let input = Input::open(&args.file, args.drop_acls)?;
     match top {
-        Some(top) => {
-            Replacement::read(top, input, args.allow_empty)?.run(&args.connect, args.dry_run)
-        }
-        None if args.dry_run => preview::print(input, &args.connect),
+        Some(top) => replace::run(&top, input, &args.connect, args.allow_empty, args.dry_run),
+        None if args.dry_run => difference::preview_import(input, &args.connect),
         None => batches::import(input, &args.connect),
     }
 }

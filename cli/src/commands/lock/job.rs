@@ -9,7 +9,7 @@ use super::interrupt::interrupt_and_exit;
 use super::lease::lease_end;
 use super::process::{Process, current_group, descendants, is_proc_usable};
 use crate::exit::{Failure, OTHER_FAILURE};
-use crate::options::ChildVariables;
+use crate::options::ENDPOINTS_ENV_VAR;
 use crate::output;
 use crate::signals::{self, install_sigchld_handler};
 use rustix::io::Errno;
@@ -41,7 +41,7 @@ const LEFTOVER_KILL_DELAY: Duration = Duration::from_secs(10);
 pub(super) struct Job {
     command: Vec<OsString>,
     keep_background: bool,
-    variables: ChildVariables,
+    variables: Vec<(&'static str, String)>,
     /// True if the command gets its own process group.
     has_own_group: bool,
     /// The latest run of the command.
@@ -135,7 +135,7 @@ impl Job {
         Ok(Self {
             command: args.command.clone(),
             keep_background: args.keep_background,
-            variables: args.connect.child_variables()?,
+            variables: args.connect.child_variables(&[])?,
             has_own_group,
             current_run: run,
         })
@@ -149,7 +149,11 @@ impl Job {
         path: &Path,
         lock: Option<&Lock>,
     ) -> Result<(), Failure> {
-        let mut variables = self.variables.with_endpoints(endpoints);
+        let mut variables = self.variables.clone();
+        // The members may have changed while this process waited for the key.
+        if let Some((_, value)) = variables.iter_mut().find(|it| it.0 == ENDPOINTS_ENV_VAR) {
+            *value = endpoints.join(",");
+        }
         variables.push(("ZABKEEPER_KEY", path.to_string()));
         if let Some(lock) = lock {
             variables.push(("ZABKEEPER_TOKEN", lock.token().to_string()));

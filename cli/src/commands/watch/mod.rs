@@ -103,7 +103,7 @@ pub(crate) fn run(args: &WatchArgs) -> Result<(), Failure> {
         stream.list_names_first();
     }
     let exec = args.exec.as_ref().map(|command| {
-        let variables = args.connect.child_variables()?.with_endpoints(&endpoints);
+        let variables = args.connect.child_variables(&endpoints)?;
         ExecHandler::start(command, &path, args.batch, variables)
     });
     let mut handler =
