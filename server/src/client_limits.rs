@@ -3,8 +3,8 @@
 use crate::client::zookeeper::budgets::MemorySettings;
 use crate::resources;
 use crate::settings::Settings;
-use crate::start::service_limits;
 use zabkeeper_core::types::{Micros, RequestId};
+use zabkeeper_runtime_mio::config::ServerConfig;
 use zabkeeper_tree::service::{Limits, Service};
 
 /// The memory that a watch of a ZooKeeper client needs, with a path of 100 bytes.
@@ -81,6 +81,25 @@ fn wanted_clients(settings: &Settings) -> usize {
 
 pub(crate) fn has_key_api(settings: &Settings) -> bool {
     settings.admin().is_some_and(|admin| admin.has_key_api)
+}
+
+/// The limits for clients, from the configuration.
+pub(crate) fn service_limits(config: &ServerConfig) -> Limits {
+    let net = &config.net;
+    Limits {
+        max_value_bytes: net.value_bytes,
+        max_clients: net.clients,
+        max_clients_per_addr: net.max_clients_per_addr,
+        memory_bytes: net.clients_memory,
+        max_pending_requests: net.client_requests,
+        max_unsent_bytes: net.client_buffer,
+        stall_timeout: net.client_stall,
+        min_read_bytes_per_second: net.client_rate,
+        receive_timeout: net.client_request,
+        idle_timeout: net.client_idle,
+        leader_wait: config.core.timeouts.hold,
+        ..Limits::default()
+    }
 }
 
 fn has_tls(settings: &Settings) -> bool {

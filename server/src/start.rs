@@ -34,7 +34,7 @@ use zabkeeper_runtime_mio::parts::{
 };
 use zabkeeper_runtime_mio::storage;
 use zabkeeper_runtime_mio::storage::OfflineDir;
-use zabkeeper_tree::service::{Limits, Service};
+use zabkeeper_tree::service::Service;
 use zabkeeper_tree::store::Store;
 use zabkeeper_zookeeper::CodecConfig;
 
@@ -172,7 +172,7 @@ fn build_client_handler(
     shared: Arc<ServerShared>,
     now: Instant,
 ) -> io::Result<ClientHandler> {
-    let mut limits = service_limits(config);
+    let mut limits = client_limits::service_limits(config);
     let (Some(zookeeper), Some(mut codec_config)) = (settings.zookeeper(), codec_config) else {
         return Ok(ClientHandler::new(Service::new(limits, RequestId::new(0)), None, shared));
     };
@@ -215,25 +215,6 @@ fn build_client_handler(
     }
     let port = ZooKeeperPort::new(zookeeper, codec_config, config, &service, memory, &ports, now)?;
     Ok(ClientHandler::new(service, Some(port), shared))
-}
-
-/// The limits for clients, from the configuration.
-pub(crate) fn service_limits(config: &ServerConfig) -> Limits {
-    let net = &config.net;
-    Limits {
-        max_value_bytes: net.value_bytes,
-        max_clients: net.clients,
-        max_clients_per_addr: net.max_clients_per_addr,
-        memory_bytes: net.clients_memory,
-        max_pending_requests: net.client_requests,
-        max_unsent_bytes: net.client_buffer,
-        stall_timeout: net.client_stall,
-        min_read_bytes_per_second: net.client_rate,
-        receive_timeout: net.client_request,
-        idle_timeout: net.client_idle,
-        leader_wait: config.core.timeouts.hold,
-        ..Limits::default()
-    }
 }
 
 /// Reads the data directory as a start does, without changing it.

@@ -319,7 +319,10 @@ fn manual_lists_every_limit_with_its_default() {
         let names: Vec<&str> = cells[1].split('`').skip(1).step_by(2).collect();
         for (name, value) in names.iter().zip(cells[2].split(", ").map(parse_documented_default)) {
             let Some(value) = value else { continue };
-            let configured = config(&format!("\"{name}\": {value}")).unwrap();
+            let mut configured = config(&format!("\"{name}\": {value}")).unwrap();
+            // An interval of checkpoints that is set cannot grow, but it begins at the default.
+            let initial = config("").unwrap().core.limits.min_checkpoint_bytes();
+            configured.core.limits.checkpoint_bytes.take_if(|bytes| *bytes == initial);
             assert_eq!(format!("{configured:?}"), default, "{name} is not {value} by default");
             compared += 1;
         }

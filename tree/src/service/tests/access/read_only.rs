@@ -187,7 +187,8 @@ fn client_without_the_flag_still_needs_a_write() {
     let mut harness = AccessHarness::allowing_read_only(AccessMode::Off);
     harness.lose_quorum_for(SYNC_LIMIT_MILLIS);
     let conn = harness.accept_zookeeper(None);
-    harness.node.send(conn, 0, Op::ZooKeeper(ZkRequest::Connect(connect(None, 0))));
+    let connect = ZkConnect { accepts_read_only: false, ..connect(None, 0) };
+    harness.node.send(conn, 0, Op::ZooKeeper(ZkRequest::Connect(connect)));
     let requests = harness.node.read_all();
     assert_matches!(requests[..], [ClientRequest { request: Request::Write(_), .. }]);
     harness.pass(0);
