@@ -55,9 +55,11 @@ fn all_metrics() -> String {
     let certs = Certificates::new();
     let node = certs.node("allow").with(json!({"History": {}})).start();
     let mut text = String::new();
-    wait_until("the node has a history", || {
+    wait_until("the node has a history, and has sent a backup", || {
+        certs.https(&node, Some("admin")).get("/v1/backup");
         text = http_get(&node.admin_addr, "/metrics").1;
         text.contains("zabkeeper_history_recording 1\n")
+            && text.contains("\nzabkeeper_backup_finished_seconds ")
     });
     text
 }

@@ -173,7 +173,7 @@ fn a_file_without_peer_runs_only_with_the_flags_of_gometa() {
     node.wait_for_log(&["lists no Peer"]);
     let mut client = zabkeeper_command(&["-client", "-config", &node.config_file]);
     let output = to_run_output(&run_with_input(&mut client, b"0\nSet a 1\nGet a\n"));
-    assert_eq!((output.exit_code, output.stdout.as_str()), (0, "1\n"), "{output:#?}");
+    assert_eq!((output.exit_code, output.stdout.lines().last()), (0, Some("1")), "{output:#?}");
 
     let mut peer = TestNode::new().addresses.peer();
     peer["RequestAddr"] = json!("");

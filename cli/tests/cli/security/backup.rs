@@ -3,7 +3,7 @@
 use super::certificates::Certificates;
 use super::{expect_failure, expect_success};
 use crate::cli_support::{run, run_with_input, to_run_output, wait_until, zabkeeper_command};
-use crate::support::{TestNode, spare_host};
+use crate::support::{Port, TestNode, spare_host};
 use serde_json::{Value, json};
 use std::path::Path;
 use zabkeeper_client::parts::tls::{digest_token, parse_token};
@@ -86,6 +86,7 @@ fn check_knows_the_certificates_of_admins_and_of_other_hosts() {
     let text = check(&node);
     assert!(text.contains("in order") && text.contains("changes: with an admin's"), "{text}");
     node.move_to(node.addresses.on(&spare_host().to_string()));
+    node.open_port(Port::Admin);
     node.configure(json!({"Peer": null, "Join": ["127.0.0.1:1"]}));
     let text = check(&node);
     assert!(

@@ -33,7 +33,7 @@ fn wrong_arguments_get_their_exit_code_and_a_remedy() {
         (&["export", "absent", "--at", &now], 1, "does not exist"),
         (&["history", "absent"], 1, "no such key"),
         (&["history", "app", "--from", path_str(&node.data_dir())], 1, "has no history"),
-        (&["get", "app", "--at", "2027-01-05T09:30:00"], 2, "with its offset"),
+        (&["get", "app", "--at", "2027-01-05T09:30:00"], 2, "UTC or a numeric offset"),
         (&["get", "app", "--at", "1.5"], 2, "write a revision"),
         (&["get", "app", "--at", &now, "--local"], 2, "cannot be used with"),
         (&["get", "app", "--at", &now, "--from", &backup], 2, "a backup has only one state"),
