@@ -84,17 +84,20 @@ fn a_file_that_cannot_be_applied_changes_nothing() {
         (many(1) + r#"{"key": "config/a", "value": "", "has_acl": true}"#, "--drop-acls"),
         (many(20_000), "too large for one transaction"),
         (file(&format!("a={0} b={0}", "x".repeat(900_000))), "too large for one transaction"),
+        (file(&format!("big={}", "x".repeat(2_000_000))), "/config/big: value too large"),
         (String::new(), "--allow-empty"),
         ("\u{feff}\r\n".to_owned(), "--allow-empty"),
     ] {
-        let output = replace(&dev, &file, &[]);
-        assert!(output.exit_code == 2 && output.stderr.contains(reason), "{output:#?}");
-        assert!(output.stderr.contains("nothing was changed"), "{output:#?}");
+        for output in [replace(&dev, &file, &["--dry-run"]), replace(&dev, &file, &[])] {
+            assert!(output.exit_code == 2 && output.stderr.contains(reason), "{output:#?}");
+            assert!(output.stderr.contains("nothing was changed"), "{output:#?}");
+        }
     }
     let unset_variable = ["import", "--replace", "", "--allow-empty", "-"];
     assert_eq!(dev.run(&unset_variable).exit_code, 2);
     assert_eq!(export(&dev), file("a=1"));
     assert_eq!(replace(&dev, "", &["--allow-empty"]).stdout, "removed /config/a\n");
+    assert_eq!(replace(&dev, &many(16_000), &[]).exit_code, 0);
 }
 
 #[test]

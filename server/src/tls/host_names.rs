@@ -51,15 +51,17 @@ impl HostNames {
 }
 
 /// A warning with its remedy, if a certificate names `hosts`, but the host of none of the addresses
-/// at which clients reach `port`.
+/// at which clients reach `port`. A name may stand for an IP address, so only hosts of one kind are
+/// compared.
 pub fn other_hosts_warning(port: &str, hosts: &[String], addrs: &[&str]) -> Option<String> {
     let (addresses, names) =
         hosts.iter().filter_map(|host| normalize_host(host)).partition(|host| is_address(host));
     let named = HostNames { names, addresses };
     let own_hosts = addrs.iter().filter_map(|addr| normalize_host(addr.rsplit_once(':')?.0));
     let own_hosts: Vec<_> = own_hosts.collect();
-    let own = own_hosts.first()?;
-    (!hosts.is_empty() && !own_hosts.iter().any(|host| named.covers(host))).then(|| {
+    let is_comparable = |own: &&String| hosts.iter().any(|it| is_address(it) == is_address(own));
+    let own = own_hosts.iter().rfind(is_comparable)?;
+    (!own_hosts.iter().any(|host| named.covers(host))).then(|| {
         format!(
             "the certificate of {port} names {named}, so clients that connect to {own} will refuse \
              it; issue one that names this host too, for example with `zabkeeper certs node {own}`"
@@ -105,6 +107,7 @@ mod tests {
             (&["10.0.0.4"], ["0.0.0.0:2281", "10.0.0.4:5003"], false),
             (&["*.Example"], ["[::]:2281", "zk4.example:5003"], false),
             (&["::1"], ["[::1]:2281", "10.0.0.4:5003"], false),
+            (&["zk4.example"], ["10.0.0.4:2281", "10.0.0.4:5003"], false),
             (&[], ["10.0.0.4:2281", "10.0.0.4:5003"], false),
         ] {
             let hosts: Vec<_> = hosts.iter().map(ToString::to_string).collect();

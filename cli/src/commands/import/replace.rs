@@ -8,7 +8,7 @@ use super::difference::{Difference, FileKeys, has_value, lifetime};
 use super::input::Input;
 use crate::commands::kv::list::for_each_key;
 use crate::exit::{Failure, OUTCOME_UNKNOWN, REFUSED};
-use crate::keys::{key_failure, printable_path, protected_failure, read_failure};
+use crate::keys::{failure_with_key, key_failure, printable_path, protected_failure, read_failure};
 use crate::options::ConnectOptions;
 use std::collections::BTreeMap;
 use zabkeeper_client::{Client, ClientError, Listing, Operations};
@@ -16,7 +16,11 @@ use zabkeeper_core::types::{ReadLevel, RefuseReason, Revision};
 use zabkeeper_tree::api::{
     Check, CommandError, CreateMode, ExpectedState, KeyValue, ParentPolicy, Path, Step, Txn,
 };
+use zabkeeper_tree::store::MAX_VALUE_BYTES;
 
+/// The limits of a request, as `docs/reference/limits.md` gives them.
+const MAX_REQUEST_BYTES: usize = MAX_VALUE_BYTES + (16 << 10);
+const MIN_STEP_BYTES: usize = 64;
 const CONFLICT: &str = "another client has written this key meanwhile; run the command again";
 const TOO_LARGE: &str = "the difference is too large for one transaction, which holds about 1 MiB; \
     replace smaller subtrees, or first write most keys with a plain import or `delete`";
@@ -39,6 +43,7 @@ pub(super) fn run(
         let mut client = connect.client()?;
         let current = read_subtree(&mut client, top)?;
         let (difference, steps) = plan(top, &mut input, file, &current)?;
+        check_size(&steps)?;
         if !is_dry_run && !difference.is_empty() {
             return Ok((difference, Some(commit(&mut client, top, steps)?)));
         }
@@ -156,6 +161,18 @@ fn check_unchanged(key: &KeyValue) -> Step {
 /// The deletion is not recursive, so it fails if the key has gained a child.
 fn delete(key: &KeyValue) -> Step {
     Step::Delete { path: key.path.clone(), recursive: false }
+}
+
+/// Lets a dry run fail too if no node would accept the transaction.
+fn check_size(steps: &[Step]) -> Result<(), Failure> {
+    let value_bytes = |step: &Step| step.value().map_or(0, |value| value.len());
+    if let Some(step) = steps.iter().find(|step| value_bytes(step) > MAX_VALUE_BYTES) {
+        let error = ClientError::TooLarge { bytes: value_bytes(step) as u64 };
+        return Err(failure_with_key(step.path(), error));
+    }
+    let bytes: usize = steps.iter().map(|it| it.path().as_str().len() + value_bytes(it)).sum();
+    let fits = bytes.max(steps.len() * MIN_STEP_BYTES) <= MAX_REQUEST_BYTES;
+    if fits { Ok(()) } else { Err(Failure::usage(TOO_LARGE)) }
 }
 
 fn commit(client: &mut Client, top: &Path, steps: Vec<Step>) -> Result<Revision, Failure> {

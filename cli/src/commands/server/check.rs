@@ -28,10 +28,11 @@ pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
     let Findings { mut text, mut warnings, listener_problems, data_dir } =
         check_options(&settings, admin.as_ref(), replaced.as_ref())?;
     warnings.extend(listener_problems);
-    let is_ok = warnings.is_empty() && data_dir.is_ok();
+    let is_usable = data_dir.is_ok();
+    let is_ok = warnings.is_empty() && is_usable;
     let (Ok(mut state) | Err(mut state)) = data_dir;
     let dir = &settings.node().data_dir;
-    if is_ok && replaced.is_some() && !has_finished_data(dir) {
+    if is_usable && replaced.is_some() && !has_finished_data(dir) {
         state = "no data yet; `zabkeeper zookeeper check` tests the takeover".to_owned();
     }
     text += &format!("data directory {} ({state})\n", dir.display());

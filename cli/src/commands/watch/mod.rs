@@ -51,7 +51,8 @@ signal that ends the watch. If a command failed, the watch ends with exit code 1
 
 With --batch, the command runs once for each transaction, with the event `changed`, and once after
 the current keys, with the event `present`. It gets their lines of `--output json` on stdin. In both
-modes, it also gets the endpoints and the TLS settings, so that it can run `zabkeeper` itself.
+modes, it also gets the endpoints and the TLS settings, so that it can run `zabkeeper` itself,
+unless ZABKEEPER_ENDPOINTS or ZABKEEPER_CONFIG already names another ensemble.
 
 If changes are missing, the command gets `present` for the current keys, and `deleted` for those
 that have disappeared while the watch ran. If another ensemble answers, as after a restore, the

@@ -55,7 +55,7 @@ function showView() {
   // A browser opens only six connections to a host, so tabs in the background must not keep streams open.
   if (document.hidden || byId("main").hidden) return;
   if (view === "keys") followKey(key, params, viewActivity.signal);
-  if (view === "load") openLoad();
+  if (view === "load" && !loadSample) measureLoad();
   if (view === "sessions") followSessions(params, viewActivity.signal);
 }
 
@@ -137,6 +137,9 @@ addEventListener("hashchange", () => {
   positions.set(visit, pendingPosition ?? { top: scrollY, href: document.activeElement.href });
   visit = currentVisit();
   pendingPosition = positions.get(visit);
+  // The previous sample of the load may be hours old.
+  loadSample = null;
+  byId("load").hidden = true;
   showView();
   // The link that had the focus is gone, so the keyboard continues at the top of the view.
   if (!wasInTabs) byId(`${currentRoute().view}-view`).querySelector("h1").focus();

@@ -15,13 +15,6 @@ function clearLoad() {
   showLoad();
 }
 
-/** The previous sample may be hours old. */
-function openLoad() {
-  loadSample = null;
-  byId("load").hidden = true;
-  measureLoad();
-}
-
 /** Does not poll: a node measures for one caller at a time, so an open page would lock out the command. */
 async function measureLoad() {
   const button = byId("measure-load");
