@@ -65,6 +65,7 @@ fn the_load_is_measured_again_on_return(console: &Console) {
     let measured_at = browser.evaluate("loadSample.endedAt");
     // A node measures for one caller at a time, so the page must not measure without a reason.
     browser.choose("Rows", "By prefix");
+    browser.evaluate("document.dispatchEvent(new Event('visibilitychange'))");
     browser.activate("Log");
     browser.wait_for_text("Log of n1");
     assert_eq!(browser.evaluate("loadSample.endedAt"), measured_at);

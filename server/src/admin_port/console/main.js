@@ -138,8 +138,8 @@ addEventListener("hashchange", () => {
   visit = currentVisit();
   pendingPosition = positions.get(visit);
   // The previous sample of the load may be hours old.
-  loadSample = null;
-  byId("load").hidden = true;
+  if (currentRoute().view === "load") loadSample = null;
+  showLoad();
   showView();
   // The link that had the focus is gone, so the keyboard continues at the top of the view.
   if (!wasInTabs) byId(`${currentRoute().view}-view`).querySelector("h1").focus();
