@@ -59,7 +59,7 @@ impl ReloadFailures {
     }
 }
 
-/// A warning that is logged when it appears or changes, and then once per [`REMINDER_INTERVAL`].
+/// A warning that is logged when it appears or changes, and then once per `REMINDER_INTERVAL`.
 #[derive(Default)]
 pub struct Reminder {
     text: Option<String>,

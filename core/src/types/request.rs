@@ -71,7 +71,7 @@ pub trait Operation: Clone {
 }
 
 /// The reason why a replica refused a request. A refused request was not executed, and never will
-/// be. Clients receive it as [`Refusal`](crate::api::Refusal), which can have further reasons.
+/// be. Clients receive it as the tree's `Refusal`, which can have further reasons.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum RefuseReason {
     /// No leader with a quorum was found in time.

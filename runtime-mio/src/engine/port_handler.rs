@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use zabkeeper_core::types::{ConnId, Instant, Micros};
 
 /// The handler of a port, which owns the port's connections and their buffers. It adds events for
-/// the node to [`Context::pending_events`], and the event loop passes them to the node after each
+/// the node to `Context::pending_events`, and the event loop passes them to the node after each
 /// call.
 pub trait PortHandler<R> {
     /// Takes over a new plain-text connection to `port`, whatever the TLS mode is.
@@ -18,7 +18,7 @@ pub trait PortHandler<R> {
     /// Takes over a new connection whose TLS handshake is complete.
     fn accept_tls(&mut self, _: &mut Context<R>, _: Established) {}
 
-    /// Receives the result of [`Context::dial_tls`].
+    /// Receives the result of `Context::dial_tls`.
     fn on_dialed(&mut self, _: &mut Context<R>, _: ConnId, _: Result<Established, DialError>) {}
 
     /// Applies the current TLS mode and certificates to open connections. Called at the start, after

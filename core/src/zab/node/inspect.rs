@@ -20,7 +20,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 impl Node {
-    /// The node's status. The replica adds the digest and [`Status::led`].
+    /// The node's status. The replica adds the digest and [`Status::since_leader_contact`].
     ///
     /// The epochs in the status are durable, so a crash cannot undo them.
     pub fn status(&self) -> Status {

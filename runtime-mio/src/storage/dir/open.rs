@@ -291,7 +291,7 @@ pub(crate) fn open_for_restore(
     open_locked(fs, dir, options, bootstrap, None, lock).map(|(store, _)| store)
 }
 
-/// Allows a node to start in a directory that [`open_for_restore`] has initialised. All data must
+/// Allows a node to start in a directory that `open_for_restore` has initialised. All data must
 /// be durable.
 pub fn finish_restore(dir: &Path) -> Result<(), OpenError> {
     remove_marker(dir, RESTORING_MARKER)?;
