@@ -29,7 +29,7 @@ fn smallest_plans_break_no_invariant_and_repeat_exactly() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn no_seed_breaks_an_invariant() {
     suppress_panic_output();
     let options = SweepOptions { first_seed: 1, seed_count: 60, jobs: JOBS, max_failures: 1 };
@@ -71,7 +71,7 @@ fn longer_wait_for_a_leader_breaks_no_invariant() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn the_same_seed_gives_the_same_run() {
     suppress_panic_output();
     for seed in [3, 14, 159, 2653] {
@@ -138,7 +138,7 @@ fn canary_mutant_is_detected() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn mutants_are_detected_within_a_few_seeds() {
     suppress_panic_output();
     for name in [
@@ -201,7 +201,7 @@ fn failing_plans_of_storage_mutants_shrink() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn seed_dependent_failure_shrinks_with_other_seeds() {
     suppress_panic_output();
     // A shorter plan may reveal this bug only with another seed, so shrinking must try several

@@ -43,7 +43,7 @@ fn write_all_keys(ensemble: &TestEnsemble, nodes: &[usize], byte: u8) {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn neither_a_restart_nor_a_full_copy_leaves_the_memory_of_a_second_tree() {
     let limits = json!({"Limits": {"JournalBytes": 0, "CheckpointBytes": 4 << 20}});
     let mut ensemble = TestEnsemble::builder().config(limits).start();
@@ -73,7 +73,7 @@ fn neither_a_restart_nor_a_full_copy_leaves_the_memory_of_a_second_tree() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn loading_from_sled_keeps_no_second_copy_in_its_cache() {
     let config = json!({"Storage": "tables", "Limits": {"CheckpointBytes": 4 << 20}});
     let mut ensemble = TestEnsemble::builder().nodes(1).config(config).start();
@@ -92,7 +92,7 @@ fn loading_from_sled_keeps_no_second_copy_in_its_cache() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn sled_adds_little_memory_to_a_full_copy_of_the_tree() {
     let limits = json!({"Limits": {"JournalBytes": 0, "CheckpointBytes": 4 << 20}});
     let mut ensemble = TestEnsemble::builder().config(limits).start();

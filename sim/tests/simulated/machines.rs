@@ -104,7 +104,7 @@ fn failed_invariant_is_shrunk_to_its_commands_and_repeats_with_its_seed() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn simulation_finds_a_planted_stale_read() {
     let result =
         mutants::with(Some(Mutant::ReadWithoutRound), || simulation::<NO_BUG>().try_run(0..1000));
@@ -112,7 +112,7 @@ fn simulation_finds_a_planted_stale_read() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn correct_machine_passes_many_seeds() {
     let seeds = env::var("SEEDS").map_or(200, |seeds| seeds.parse().unwrap());
     let first = env::var("FIRST_SEED").map_or(0, |seed| seed.parse().unwrap());
@@ -120,7 +120,7 @@ fn correct_machine_passes_many_seeds() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn machine_whose_state_has_several_chunks_passes() {
     simulation::<LARGE>().run(0..10);
 }

@@ -130,7 +130,7 @@ fn write_backup_of_jobs(file: &Path, job_count: usize) {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn du_counts_a_million_keys_within_64_mib() {
     let dir = tempfile::tempdir().unwrap();
     let backup = dir.path().join("backup");

@@ -54,7 +54,7 @@ fn run_child(config_file: &str, letter: char) {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn sled_adds_little_memory_to_a_full_copy_of_a_machine() {
     if let Ok(text) = env::var(CONFIG_VARIABLE) {
         return run_child(&text[1..], text.chars().next().unwrap());

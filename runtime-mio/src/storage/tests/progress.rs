@@ -96,7 +96,7 @@ impl SaturatedStore {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn ten_rewrites_advance_steadily_and_keep_the_tables_bounded() {
     const KEY_COUNT: u64 = 256;
     const DATA_BYTES: u64 = KEY_COUNT * VALUE_BYTES;

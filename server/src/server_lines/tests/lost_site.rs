@@ -277,14 +277,14 @@ fn simulate(seed: u64, bug: Option<PlantedBug>) -> Checked<World> {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn one_ensemble_serves_after_a_lost_site_returns() {
     let done = simulate_all(seeds(), simulate);
     assert!(done.contains("outlasting") && done.contains("completing"), "{done:?}");
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn simulation_finds_planted_bugs() {
     for (bug, violation) in [
         (PlantedBug::IgnoresCompleteRestore, BOTH_SERVE),

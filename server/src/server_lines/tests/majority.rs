@@ -385,13 +385,13 @@ fn run_events(run: &mut Run) -> Checked {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn healthy_majority_serves_whatever_the_other_machines_do() {
     assert!(simulate_all(seeds(), simulate).contains("run `mv "));
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn simulation_finds_planted_bugs() {
     for (bug, violation) in [
         (PlantedBug::RestoreStopsItsSource, GIVES_WAY),

@@ -496,7 +496,7 @@ fn observer_halts_if_old_copies_reuse_its_epoch_and_returns_with_an_empty_direct
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn simulation_finds_planted_bugs() {
     for (bug, violation) in [
         (PlantedBug::ElectsWithoutAnswers, "an ensemble serves without acknowledged writes"),

@@ -602,7 +602,7 @@ fn no_order_of_edits_and_faults_loses_a_write_or_leaves_other_members() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn simulation_finds_planted_bugs() {
     for (bug, violation) in [
         (PlantedBug::OneFileDecides, "a stranger has joined"),

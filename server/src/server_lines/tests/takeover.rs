@@ -82,7 +82,7 @@ fn crashes_at_any_step_cause_neither_two_ensembles_nor_a_lost_write() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn simulation_finds_planted_bugs() {
     for (bug, violation) in [
         (PlantedBug::CommitAlone, "both systems serve"),

@@ -141,7 +141,7 @@ fn limit_of_the_journal_applies_unless_the_history_is_known_to_share_its_disk() 
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn saturated_journal_causes_neither_a_gap_nor_a_long_log() {
     let ensemble = preloaded_node(json!({"History": {"Bytes": 1000 * MIB}}), BUSY_JOURNAL);
     let node = &ensemble[0];
