@@ -39,6 +39,11 @@ impl<M: Machine> NodeHandle<M> {
     /// retrying after either. So keep fewer than about 5,000 of these calls in flight in the whole
     /// ensemble, or even first attempts can expire.
     ///
+    /// Only the newest 8 MiB of responses are kept. Create each id just before its first attempt. A
+    /// retry learns the outcome only if fewer than 10,000 other ids were applied meanwhile. If you
+    /// retry after a timeout of 10 s, the ensemble must therefore apply fewer than 1,000 ids per
+    /// second. At higher rates, use a shorter timeout.
+    ///
     /// [`Unknown`]: super::CallError::Unknown
     /// [`Refused`]: super::CallError::Refused
     pub fn propose_once(&self, id: ProposalId, command: M::Command) -> Pending<M::Response> {

@@ -33,6 +33,9 @@ use zabkeeper_machine::Machine;
 /// If the state contains a deadline in milliseconds since 1970, some commands arrive exactly at
 /// that time, or a millisecond before or after it.
 ///
+/// The same seed repeats the same run, unless your closure or `apply` depends on the order of a
+/// `HashMap`.
+///
 /// A run also checks Zabkeeper's own protocol, under names such as `DurableBeforeAck`. If such a
 /// check fails although `apply` is deterministic, please report it as a bug, with the seed.
 ///

@@ -1,4 +1,4 @@
-//! The Rust blocks of the guide's sections on calls and on operating the nodes.
+//! The guide's example of a retry, and a test with real nodes, to which the guide links.
 
 use super::{Command, Seats};
 use std::error::Error;
@@ -50,12 +50,12 @@ fn restarted_node_and_new_node_know_the_booking() -> Result<(), Box<dyn Error>> 
 }
 
 #[test]
-fn guide_shows_these_blocks() {
+fn guide_shows_the_retry() {
     let without_indentation = |code: &str| code.lines().map(str::trim).collect::<String>();
     let guide = include_str!("../../../../../docs/embedding.md");
     let (_, sections) = guide.split_once("\n## Calls\n").unwrap();
     let blocks: Vec<&str> = sections.split("```rust\n").skip(1).collect();
-    assert_eq!(blocks.len(), 2);
+    assert_eq!(blocks.len(), 1);
     for block in blocks {
         let code = without_indentation(block.split_once("```").unwrap().0);
         assert!(without_indentation(include_str!("guide.rs")).contains(&code), "{block}");
