@@ -36,8 +36,6 @@ def cargo(arguments: list[str]) -> None:
         case ["install", "--path", "cli", "--locked", "--profile", "dist"]:
             installed.unlink(missing_ok=True)
             installed.symlink_to(PROGRAMS / "zabkeeper")
-        case ["uninstall", "zabkeeper"]:
-            installed.unlink()
         case ["run", *_] if "--" in arguments:
             program = PROGRAMS / values.get("-p", "zabkeeper")
             if "--example" in values:
