@@ -223,10 +223,15 @@ impl FromStr for Path {
 
 impl Ord for Path {
     fn cmp(&self, other: &Self) -> Ordering {
+        let (ours, theirs) = (self.0.as_bytes(), other.0.as_bytes());
+        // Paths often share a long prefix. Skipping it by words makes maps of them much faster.
+        let words = ours.as_chunks::<8>().0.iter().zip(theirs.as_chunks::<8>().0);
+        let shared_bytes = 8 * words.take_while(|(left, right)| left == right).count();
         let rank = |byte: u8| if byte == b'/' { 0 } else { byte };
-        let ours = self.0.bytes().map(rank);
-        let theirs = other.0.bytes().map(rank);
-        ours.cmp(theirs)
+        match ours.iter().zip(theirs).skip(shared_bytes).find(|(left, right)| left != right) {
+            Some((left, right)) => rank(*left).cmp(&rank(*right)),
+            None => ours.len().cmp(&theirs.len()),
+        }
     }
 }
 
@@ -338,6 +343,17 @@ mod tests {
             prop_assert_eq!(is_below(&q.to_key(), &p.to_key()), p != q && q.starts_with(&p));
             let is_after_subtree = !p.is_root() && *end_of_subtree(&p.to_key()) <= *q.to_key();
             prop_assert_eq!(is_after_subtree, !q.starts_with(&p) && q > p);
+        }
+
+        #[test]
+        fn a_shared_prefix_does_not_change_the_order(
+            prefix in "[ab]{1,20}",
+            a in segments(),
+            b in segments(),
+        ) {
+            let p = path(&format!("{prefix}{}", a.join("/")));
+            let q = path(&format!("{prefix}{}", b.join("/")));
+            prop_assert_eq!(p.cmp(&q), a.cmp(&b));
         }
 
         #[test]
