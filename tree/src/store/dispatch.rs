@@ -156,7 +156,7 @@ impl Store {
             Query::ZooKeeper(query) => self.answer_zk_query(roles, query),
             Query::Access(query) => match self
                 .access()
-                .answer(roles, query, |permission, path| self.access_obstacles(permission, path))
+                .answer(roles, query, |permission, path| self.refusing_keys(permission, path))
             {
                 Ok(response) => Response::Access(Box::new(response)),
                 Err(_) => Response::PermissionDenied,

@@ -204,7 +204,8 @@ fn print_explanation(args: &ExplainArgs, path: &Path, explanation: &Explanation)
         )?;
         writeln!(
             out,
-            "  that parent is missing or ephemeral; let an admin create it as a persistent key"
+            "  that parent is missing or ephemeral; let an admin create it as a persistent key, \
+             once no session owns it"
         )?;
     } else {
         writeln!(out, "{verdict}: {user} {verb} the permission {permission} on {key}")?;

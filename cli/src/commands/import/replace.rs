@@ -21,7 +21,8 @@ use zabkeeper_tree::store::MAX_VALUE_BYTES;
 /// The limits of a request, as `docs/reference/limits.md` gives them.
 const MAX_REQUEST_BYTES: usize = MAX_VALUE_BYTES + (16 << 10);
 const MIN_STEP_BYTES: usize = 64;
-const CONFLICT: &str = "another client has written this key meanwhile; run the command again";
+const CONCURRENT_WRITE: &str =
+    "another client has written this key meanwhile; run the command again";
 const TOO_LARGE: &str = "the difference is too large for one transaction, which holds about 1 MiB; \
     replace smaller subtrees, or first write most keys with a plain import or `delete`";
 const OTHER_LIFETIME: &str = "the file gives this key another lifetime, but it has children or an \
@@ -49,7 +50,7 @@ pub(super) fn run(
         }
         let modified = read_key(&mut client, top)?.map(|key| key.stat.modified);
         let is_unchanged = modified == current.get(top).map(|key| key.stat.modified);
-        if is_unchanged { Ok((difference, None)) } else { Err(refusal(top, CONFLICT)) }
+        if is_unchanged { Ok((difference, None)) } else { Err(refusal(top, CONCURRENT_WRITE)) }
     };
     let (difference, revision) = replace().map_err(|failure| match failure.code {
         OUTCOME_UNKNOWN => Failure::new(OUTCOME_UNKNOWN, UNKNOWN),
@@ -188,7 +189,7 @@ fn commit(client: &mut Client, top: &Path, steps: Vec<Step>) -> Result<Revision,
     Err(match failed.error {
         CommandError::TooLarge => Failure::usage(TOO_LARGE),
         CommandError::CheckFailed | CommandError::Exists | CommandError::HasChildren => {
-            refusal(path, CONFLICT)
+            refusal(path, CONCURRENT_WRITE)
         }
         error => refusal(path, &error.to_string()),
     })

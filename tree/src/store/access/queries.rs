@@ -15,9 +15,9 @@ const PAGE_TARGET_BYTES: usize = 64 << 10;
 /// Approximate size of a name, token or grant in a reply, without its text.
 const REPLY_ENTRY_BYTES: usize = 16;
 
-/// What the tree demands of a request, beyond a grant for its key.
+/// The keys at which a request can be refused although a role grants it.
 #[derive(Default)]
-pub(crate) struct Obstacles {
+pub(crate) struct RefusingKeys {
     /// The key whose ACL keeps `world:anyone` from getting, watching or setting the key.
     pub(crate) refusing_acl: Option<Path>,
     /// The highest parent that is missing or ephemeral. A write needs its permission there too.
@@ -29,7 +29,7 @@ impl AccessTable {
         &self,
         roles: &RoleChecker,
         query: &AccessQuery,
-        find_obstacles: impl FnOnce(Permission, &Path) -> Obstacles,
+        find_refusing_keys: impl FnOnce(Permission, &Path) -> RefusingKeys,
     ) -> Result<AccessResponse, CommandError> {
         Ok(match query {
             AccessQuery::Users { from, limit } => {
@@ -51,7 +51,7 @@ impl AccessTable {
                     roles.require_admin(self)?;
                 }
                 let explanation =
-                    self.explain(user, *permission, path, find_obstacles(*permission, path));
+                    self.explain(user, *permission, path, find_refusing_keys(*permission, path));
                 explanation.map_or_else(AccessResponse::Failed, AccessResponse::Explanation)
             }
             AccessQuery::Identify(identity) => self
@@ -65,23 +65,24 @@ impl AccessTable {
         name: &AccessName,
         permission: Permission,
         path: &Path,
-        obstacles: Obstacles,
+        refusing_keys: RefusingKeys,
     ) -> Result<Explanation, AccessError> {
         let caller = self.caller_named(name).ok_or(AccessError::UserNotFound)?;
         let role_names = self.user_named(name).into_iter().flat_map(|(_, user)| &user.roles);
         let covers_key = |grant: &Grant| path.starts_with(&grant.prefix);
         let has_grant = self.allows(caller, permission, path);
-        let refusing_parent = obstacles.unusable_parent.filter(|_| has_grant).and_then(|highest| {
-            core::iter::successors(path.parent(), Path::parent)
-                .take_while(|parent| parent.starts_with(&highest))
-                .find(|parent| !self.allows(caller, permission, parent))
-        });
+        let refusing_parent =
+            refusing_keys.unusable_parent.filter(|_| has_grant).and_then(|highest| {
+                core::iter::successors(path.parent(), Path::parent)
+                    .take_while(|parent| parent.starts_with(&highest))
+                    .find(|parent| !self.allows(caller, permission, parent))
+            });
         let is_allowed = has_grant && refusing_parent.is_none();
         Ok(Explanation {
             mode: self.mode(),
             is_allowed,
             roles: role_names.map(|role| self.role_info(role, covers_key)).collect(),
-            refusing_acl: obstacles
+            refusing_acl: refusing_keys
                 .refusing_acl
                 .filter(|_| is_allowed && !self.bypasses_acls(caller)),
             refusing_parent,

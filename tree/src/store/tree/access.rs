@@ -10,7 +10,7 @@ use crate::api::{
     Stat, ZkIds, is_below, parent_key,
 };
 use crate::store::access::checker::RoleChecker;
-use crate::store::access::queries::Obstacles;
+use crate::store::access::queries::RefusingKeys;
 use crate::store::codec::acl::EncodedIds;
 use alloc::collections::BTreeMap;
 use core::cell::RefCell;
@@ -265,7 +265,7 @@ impl Store {
         permissions
     }
 
-    pub(crate) fn access_obstacles(&self, permission: Permission, path: &Path) -> Obstacles {
+    pub(crate) fn refusing_keys(&self, permission: Permission, path: &Path) -> RefusingKeys {
         let key = path.to_key();
         let mut highest_missing = None;
         let mut keys = core::iter::successors(Some(&*key), |key| parent_key(key));
@@ -274,7 +274,7 @@ impl Store {
             highest_missing = if node.is_none() { Some(key) } else { highest_missing };
             Some((key, node?.stat()))
         });
-        let Some((closest, stat)) = closest else { return Obstacles::default() };
+        let Some((closest, stat)) = closest else { return RefusingKeys::default() };
         let (wanted, unusable_parent) = match (permission, highest_missing) {
             (Permission::Read | Permission::Watch, None) => (Permissions::READ, None),
             (Permission::Write, None) => (Permissions::WRITE, None),
@@ -283,11 +283,11 @@ impl Store {
             }
             (Permission::Write, Some(missing)) => (Permissions::CREATE, Some(missing)),
             (Permission::Read | Permission::Watch, Some(_)) | (Permission::Admin, _) => {
-                return Obstacles::default();
+                return RefusingKeys::default();
             }
         };
         let is_permitted = Permissions::of_anyone(stat.access.list).intersects(wanted);
-        Obstacles {
+        RefusingKeys {
             refusing_acl: (!is_permitted).then(|| Path::from_key(closest)),
             unusable_parent: unusable_parent.map(Path::from_key),
         }
