@@ -112,8 +112,10 @@ fn references_in_architecture_document_exist() {
 
 #[test]
 fn references_in_contributing_guide_exist() {
-    let checked = check_references("CONTRIBUTING.md", &["."]);
-    assert!(checked > 5, "only {checked} references were found");
+    for page in ["CONTRIBUTING.md", "docs/internals/harnesses.md"] {
+        let checked = check_references(page, &["."]);
+        assert!(checked > 5, "only {checked} references were found in {page}");
+    }
 }
 
 #[test]
