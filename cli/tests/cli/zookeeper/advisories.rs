@@ -1,4 +1,5 @@
-//! One test for the class of each advisory of ZooKeeper that SECURITY.md lists.
+//! Why these [advisories of ZooKeeper](https://security.apache.org/projects/zookeeper/) do not
+//! apply, with one test for the class of each.
 
 use super::logins::start_node;
 use super::sasl::{log_in, may_read};
@@ -24,6 +25,8 @@ fn add_auth(client: &mut ZkClient, scheme: &str, credentials: &str) -> Response 
     client.call(&Request::Auth { scheme: scheme.into(), credentials: credentials.into() })
 }
 
+/// CVE-2026-59739: restored watches bypass ACLs. In Zabkeeper, `setWatches` reports a change only
+/// to a client that is allowed to read the znode.
 #[test]
 fn restored_watches_reveal_no_protected_znode() {
     let (_node, addr) = start_node(json!({}));
@@ -43,6 +46,8 @@ fn restored_watches_reveal_no_protected_znode() {
     assert_eq!(stranger.events.iter().map(|it| &it.path).collect::<Vec<_>>(), ["/open"]);
 }
 
+/// CVE-2026-79993: an internal operation deletes without a check. In Zabkeeper, the port refuses
+/// `deleteContainer`, and closes the connection.
 #[test]
 fn internal_opcode_deletes_nothing() {
     const DELETE_CONTAINER: i32 = 20;
@@ -66,6 +71,8 @@ fn internal_opcode_deletes_nothing() {
     }
 }
 
+/// CVE-2026-84439: forged audit records. In Zabkeeper, the log omits names that clients choose, and
+/// commands quote them.
 #[test]
 fn names_that_clients_choose_forge_no_audit_record() {
     const NAME: &str = "x\tresult=success\nFORGED, user admin";
@@ -90,6 +97,8 @@ fn names_that_clients_choose_forge_no_audit_record() {
     }
 }
 
+/// CVE-2026-84501: forged log lines. In Zabkeeper, a failed login is logged without the client's
+/// text.
 #[test]
 fn failed_logins_forge_no_log_line() {
     let (node, addr) = start_node(json!({}));
@@ -103,6 +112,8 @@ fn failed_logins_forge_no_log_line() {
     assert!(!node.log().contains("FORGED"));
 }
 
+/// CVE-2026-100235: writes pass an ACL that was just revoked. In Zabkeeper, a write is checked when
+/// it is applied, in the order of the log.
 #[test]
 fn revoked_acl_applies_to_the_requests_right_behind_it() {
     let ensemble = TestEnsemble::builder().nodes(3).port(Port::ZooKeeper).start();
@@ -131,6 +142,8 @@ fn revoked_acl_applies_to_the_requests_right_behind_it() {
     }
 }
 
+/// CVE-2026-100252: a SASL client chooses its identity. In Zabkeeper, the id is always the
+/// authenticated name.
 #[test]
 fn authorization_id_of_a_sasl_client_grants_nothing() {
     let (_node, addr) = start_node(json!({"SuperUsers": ["sasl:ann"]}));
@@ -154,6 +167,8 @@ fn authorization_id_of_a_sasl_client_grants_nothing() {
     assert!(!may_read(&mut client) && may_read(&mut log_in(&addr, "ann", "b").unwrap()));
 }
 
+/// CVE-2026-100300: invalid quotas crash the servers. In Zabkeeper, there are no quotas, and
+/// `/zookeeper` is read-only.
 #[test]
 fn nobody_writes_below_the_quota_node() {
     let (mut node, addr) = start_node(json!({"SuperUsers": ["sasl:ann"]}));
@@ -173,6 +188,8 @@ fn nobody_writes_below_the_quota_node() {
     node.succeed(&["set", "a", "1"]);
 }
 
+/// CVE-2026-100302: `multiRead` exhausts the memory. In Zabkeeper, the reply counts towards
+/// `Limits.ClientsBytes`.
 #[test]
 fn multi_read_cannot_exhaust_the_memory() {
     let (node, addr) = start_node(json!({}));
