@@ -1,5 +1,9 @@
 //! Runs the commands of `watch --exec`. Signals that stop the watch also stop the running command,
 //! so that it does not outlive the watch.
+//!
+//! If the watch has no terminal, as in a service, the signal reaches the command's child processes
+//! too. Child processes that still run 5 s after the command has ended are killed. In a terminal,
+//! Ctrl-C reaches the child processes, but a signal that `kill` sends to the watch does not.
 
 use crate::exit::{Failure, OTHER_FAILURE};
 use crate::signals::{exit_by_signal, install_sigchld_handler, spawn_forwarder};

@@ -2,6 +2,10 @@
 //!
 //! The command is not told about a gap, because it could mistake such an event for an empty value.
 //! So the watch itself must find the keys that the state after a gap lacks.
+//!
+//! For that, the watch lists the existing keys at its start, and keeps their names in memory. It
+//! reports the missing keys as `deleted`, children before their parents. A key that was deleted and
+//! created again is reported as `present`, and a key that an ACL hides is not reported as `deleted`.
 
 use std::collections::BTreeSet;
 use zabkeeper_core::types::ClusterId;
