@@ -1,4 +1,4 @@
-//! All examples of `docs/client.md` in one program.
+//! The examples of `docs/client.md`, and a few more, in one program.
 //!
 //! ```text
 //! zabkeeper dev &

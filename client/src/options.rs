@@ -81,7 +81,12 @@ impl Options {
     ///
     /// The queue of the lock `KEY` is the key `KEY.lock-queue`, which exists while clients wait.
     /// Without permission to read, write and watch both keys, the wait fails with
-    /// [`ClientError::PermissionDenied`].
+    /// [`ClientError::PermissionDenied`]. A missing permission to watch the queue shows only when
+    /// two clients wait.
+    ///
+    /// Each waiter has a ticket, a sequential ephemeral key in the queue. A ticket's path is 29
+    /// bytes longer than the lock's key, and must fit the limit for keys. A waiter whose ticket is
+    /// deleted starts again at the end.
     ///
     /// This option does not affect registrations, and is lost in a conversion to [`ClientOptions`].
     pub const fn fair_locks(mut self) -> Self {

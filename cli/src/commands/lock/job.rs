@@ -2,6 +2,19 @@
 //!
 //! All of these processes must end before another client gets the key. They are the descendants of
 //! a [`Guard`], whatever their process group or session.
+//!
+//! | event | what happens to the command and its descendants |
+//! | --- | --- |
+//! | the holder gets SIGTERM or SIGINT, or SIGHUP at a terminal | they get the same signal |
+//! | it gets SIGQUIT, SIGUSR1, SIGUSR2 or another SIGHUP | the command's process group gets it |
+//! | the command leaves background processes | SIGTERM after 1 s, and SIGKILL after 10 s |
+//! | somebody deletes the key of a lock | SIGTERM at once, and SIGKILL a second later |
+//! | the holder or the guard is killed | SIGKILL at once |
+//! | `lock` or `elect` is suspended | SIGKILL shortly before the session can expire |
+//!
+//! When a suspended machine wakes up, the client can need half a second to notice that its session
+//! has expired. The clocks of a paused virtual machine stand still, so the client notices the
+//! expiry only with the next reply.
 
 use super::args::ProgramArgs;
 use super::guard::{Guard, GuardReport};
