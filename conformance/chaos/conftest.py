@@ -22,8 +22,11 @@ def dev(shared_dev: Dev) -> Iterator[Dev]:
 
 @pytest.fixture
 def example(tmp_path: Path) -> Path:
-    """A file with the Python blocks of the manual's page."""
+    """A copy of the example from which the manual's page quotes."""
+    source = (FOLDER.parent / "examples/chaos/test_counter.py").read_text()
     page = (FOLDER.parent / "docs/chaos.md").read_text()
+    (quoted,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    assert quoted in source
     file = tmp_path / "test_counter.py"
-    file.write_text("\n".join(re.findall(r"```python\n(.*?)```", page, re.DOTALL)))
+    file.write_text(source)
     return file
