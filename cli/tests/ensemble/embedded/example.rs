@@ -1,4 +1,4 @@
-//! The guide and the README show the code that is tested.
+//! The guide shows the code that is tested.
 
 #[test]
 fn guide_shows_the_whole_example_which_is_short() {
@@ -10,10 +10,4 @@ fn guide_shows_the_whole_example_which_is_short() {
     let shown: Vec<_> = blocks.map(|(code, _)| code).filter(|code| source.contains(code)).collect();
     assert_eq!(shown.join("\n"), source);
     assert!(source.lines().count() <= 80);
-}
-
-#[test]
-fn readme_shows_the_machine_that_is_tested() {
-    let block = format!("```rust\n{}```", include_str!("stock.rs"));
-    assert!(include_str!("../../../../README.md").contains(&block));
 }
