@@ -88,7 +88,7 @@ def parse_arguments() -> argparse.Namespace:
     )
     soak = parser.add_argument_group("soak")
     soak.add_argument(
-        "--minutes", type=int, default=120, help="the duration (default: 120)"
+        "--minutes", type=int, default=30, help="the duration (default: 30)"
     )
     soak.add_argument(
         "--rate",

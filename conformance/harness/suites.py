@@ -170,9 +170,8 @@ def soak(minutes: int, results: Path, rate: int | None) -> Suite:
         "soak",
         (*network.UNSHARE, *script, str(minutes), str(results)),
         (packages.KAZOO,),
-        (*network.DEBIAN_PACKAGES, "openssl"),
-        # The warm-up of a long run takes about 20 minutes.
-        timeout_seconds=60 * (minutes + 20) + Suite.timeout_seconds,
+        (*network.DEBIAN_PACKAGES, "openssl", "gcc", "libc6-dev"),
+        timeout_seconds=60 * minutes + Suite.timeout_seconds,
     )
     if rate is None:
         return suite

@@ -64,7 +64,7 @@ def latency_panel(kind: str) -> Panel:
 
 
 PANELS = [
-    node_panel("Resident memory, MiB", "memory_bytes", 1 << 20),
+    node_panel("Allocated memory, MiB", "heap_bytes", 1 << 20),
     node_panel("File descriptors", "descriptors"),
     latency_panel("write"),
     node_panel("Disk space, MiB", "disk_bytes", 1 << 20),

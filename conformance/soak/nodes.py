@@ -11,15 +11,15 @@ from pathlib import Path
 
 from harness.credentials import key_of, write_key_store
 from harness.deployment import VERSIONS, Deployment
+from harness.errors import SetupError
 from harness.network import SUBNET
+from soak import heap
 from soak.samples import HISTORY_BYTES
 
 SECURE_PORT = 2281
 ADMIN_PORT = 5004
 METRICS_TIMEOUT_SECONDS = 3
 BACKUP_TIMEOUT_SECONDS = 120
-# This is glibc's initial threshold. If it is set, glibc does not raise it.
-FIXED_MMAP_THRESHOLD = "MALLOC_MMAP_THRESHOLD_=131072"
 SETTINGS = {
     # With the defaults, the history and the journal would take hours to fill.
     "History": {"Hours": 1, "Bytes": HISTORY_BYTES},
@@ -80,18 +80,18 @@ class Nodes:
         self.client_tls.load_cert_chain(
             self.client_certificate, key_of(self.client_certificate)
         )
-        self.default_command_line = self.service.command_line
+        self.service.command_line[:0] = heap.preload_command()
         self.service.serve()
+        if not self.allocated_bytes():
+            raise SetupError("the soak needs a dynamically linked program")
 
-    def restart(self, node: int) -> None:
-        """Starts a stopped node with a fixed mmap threshold.
-
-        By default, the free memory that glibc keeps differs from one start to the next
-        by several times the tolerance. That hides a leak, or looks like one.
-        """
-        command_line = ["env", FIXED_MMAP_THRESHOLD, *self.default_command_line]
-        self.service.command_line = command_line
-        self.service.start(node)
+    def allocated_bytes(self) -> dict[int, int]:
+        """Leaves out the nodes that do not run."""
+        return {
+            node: count
+            for node, process in self.service.processes.items()
+            if (count := heap.allocated_bytes(process.pid)) is not None
+        }
 
     def secure_address(self, node: int) -> str:
         return f"{self.service.names[node]}:{SECURE_PORT}"

@@ -4,7 +4,6 @@ import csv
 import math
 import os
 import signal
-import sys
 import time
 from contextlib import ExitStack
 from pathlib import Path
@@ -17,16 +16,12 @@ from soak.samples import (
     RESTARTED_NODE,
     SAMPLE_SECONDS,
     SLED_NODE,
-    WARM_UP_SECONDS,
-    WARM_UP_SPEED,
-    Samples,
 )
-from soak.verdict import MAX_SHARE_OF_ERRORS, MIN_SECONDS_FOR_GROWTH, check_warm_up
-from soak.warm_up import warm_up
 from soak.workload import Workload
 
 PERCENTILES = {"median": 0.5, "p99": 0.99}
 LATENCIES = ("write", "read")
+HEAP_POLL_SECONDS = 0.1
 
 
 def record(stack: ExitStack, program: Path, seconds: int, path: Path) -> None:
@@ -34,23 +29,7 @@ def record(stack: ExitStack, program: Path, seconds: int, path: Path) -> None:
     nodes = Nodes(stack, program, sled_node=SLED_NODE)
     workload = Workload(nodes)
     stack.callback(workload.stopped.set)
-    if seconds >= MIN_SECONDS_FOR_GROWTH:
-        workload.speed = WARM_UP_SPEED
-        workload.start()
-        warm_up_path = path.with_name("warm-up.csv")
-        with warm_up_path.open("w", buffering=1) as file:
-            record_samples(nodes, workload, WARM_UP_SECONDS, file)
-        if problems := check_warm_up(Samples.read(warm_up_path)):
-            sys.exit(f"during the warm-up: {'; '.join(problems)}")
-        workload.speed = 1
-        with workload.backup_mutex:
-            warm_up(nodes)
-        # The first sample must not count the operations of the warm-up.
-        counts = workload.take_tally().counts
-        if counts["errors"] > MAX_SHARE_OF_ERRORS * counts.total():
-            sys.exit(f"during the backups: {counts['errors']} operations failed")
-    else:
-        workload.start()
+    workload.start()
     with path.open("w", buffering=1) as file:
         record_samples(nodes, workload, seconds, file)
 
@@ -62,15 +41,15 @@ def record_samples(
     writer.writeheader()
     began = time.monotonic()
     for due in range(SAMPLE_SECONDS, seconds + SAMPLE_SECONDS, SAMPLE_SECONDS):
-        time.sleep(max(0, began + due - time.monotonic()))
-        sample = {"seconds": time.monotonic() - began, "planned_seconds": seconds}
+        sample = lowest_heaps_until(nodes, began + due)
+        sample |= {"seconds": time.monotonic() - began, "planned_seconds": seconds}
         sample |= take_sample(nodes, workload)
         writer.writerow({name: f"{round(sample[name], 3):.15g}" for name in sample})
         if sample["failed_nodes"]:
             print("; ".join(nodes.failures()))
             return
         if RESTARTED_NODE not in nodes.service.processes:
-            nodes.restart(RESTARTED_NODE)
+            nodes.service.start(RESTARTED_NODE)
             workload.count("restarts")
         # After the last sample, nothing would start the node again.
         elif due % RESTART_SECONDS == 0 and due < seconds:
@@ -80,12 +59,26 @@ def record_samples(
             )
 
 
+def lowest_heaps_until(nodes: Nodes, deadline: float) -> dict[str, float]:
+    """A leak raises the minimum, whereas the buffers of passing work do not."""
+    lowest: dict[str, float] = {}
+    while True:
+        for node, count in nodes.allocated_bytes().items():
+            column = f"n{node}_heap_bytes"
+            lowest[column] = min(count, lowest.get(column, count))
+        remaining = deadline - time.monotonic()
+        if remaining <= 0:
+            return lowest
+        time.sleep(min(remaining, HEAP_POLL_SECONDS))
+
+
 def columns(nodes: Nodes) -> list[str]:
     return [
         *("seconds", "planned_seconds", "failed_nodes", "load", "client_cpu_seconds"),
         *COUNTS,
         *(f"{kind}_{name}_ms" for kind in LATENCIES for name in PERCENTILES),
         *(f"n{node}_{name}" for node in nodes.service.nodes for name in MEASUREMENTS),
+        *(f"n{node}_heap_bytes" for node in nodes.service.nodes),
     ]
 
 

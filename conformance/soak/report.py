@@ -12,7 +12,7 @@ from soak.graph import draw
 from soak.samples import (
     COUNTS,
     HISTORY_BYTES,
-    INTERVALS,
+    OPERATIONS_PER_SECOND,
     SLED_NODE,
     STEADY_NODES,
     Samples,
@@ -37,7 +37,7 @@ def report(samples_file: Path, graph_file: Path) -> int:
     if verdict.problems:
         print("; ".join(verdict.problems))
         return 1
-    operations = sum(map(samples.total, INTERVALS))
+    operations = sum(map(samples.total, OPERATIONS_PER_SECOND))
     result = "nothing keeps growing"
     if not verdict.growths:
         result = f"judging growth needs {MIN_SECONDS_FOR_GROWTH // 60} minutes"
@@ -69,13 +69,13 @@ def print_memory(samples: Samples) -> None:
     """Shows whether a rise slows down, which two quarters alone cannot."""
     length = samples.seconds / MEMORY_PERIODS
     ends = [length * number for number in range(1, MEMORY_PERIODS + 1)]
-    print("mean memory in MiB")
+    print("mean allocated memory in MiB")
     print(f"{'up to minute':20}" + "".join(f"{end / 60:7.1f}" for end in ends))
     for node in STEADY_NODES:
         label = f"node {node}, {'sled' if node == SLED_NODE else 'tables'}"
         cells = ""
         for end in ends:
-            values = samples.between(end - length, end).values(f"n{node}_memory_bytes")
+            values = samples.between(end - length, end).values(f"n{node}_heap_bytes")
             cells += f"{fmean(values) / MIB:7.1f}" if values else f"{'-':>7}"
         print(f"{label:20}{cells}")
     print()
@@ -83,7 +83,7 @@ def print_memory(samples: Samples) -> None:
 
 def describe_sled(growths: list[Growth], samples: Samples) -> str:
     for growth in growths:
-        if growth.column == f"n{SLED_NODE}_memory_bytes":
+        if growth.column == f"n{SLED_NODE}_heap_bytes":
             minutes = samples.seconds / 4 / 60
             slope = (growth.after - growth.before) / MIB / minutes
             result = "still rises" if growth.is_excessive else "has levelled off"

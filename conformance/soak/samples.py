@@ -8,27 +8,28 @@ STEADY_NODES = (1, 2)
 SLED_NODE = 2
 RESTARTED_NODE = 3
 NODES = (*STEADY_NODES, RESTARTED_NODE)
-SAMPLE_SECONDS = 20
-RESTART_SECONDS = 180
+SAMPLE_SECONDS = 5
+RESTART_SECONDS = 60
 HISTORY_BYTES = 16 << 20
-# For each kind of operation, the mean time in seconds from one to the next.
-INTERVALS = {
-    "sets": 0.2,
-    "gets": 0.2,
-    "large_values": 3,
-    "replacements": 0.5,
-    "multis": 1,
-    "watches": 2,
-    "locks": 3,
-    "closed_sessions": 1,
-    "abandoned_sessions": 2,
-    "backups": 30,
+OPERATIONS_PER_SECOND = {
+    "sets": 75,
+    "gets": 75,
+    "large_values": 5,
+    "replacements": 30,
+    "multis": 15,
+    "watches": 7.5,
+    "locks": 5,
+    "closed_sessions": 15,
+    "abandoned_sessions": 7.5,
+    "backups": 0.5,
 }
-# sled's file and the allocator's free space grow for hours at the planned rate. A run
-# that began with new nodes would report that as a leak.
-WARM_UP_SECONDS = 15 * 60
-WARM_UP_SPEED = 15
-COUNTS = (*INTERVALS, "restarts", "errors", "lost_connections", "lost_sessions")
+COUNTS = (
+    *OPERATIONS_PER_SECOND,
+    "restarts",
+    "errors",
+    "lost_connections",
+    "lost_sessions",
+)
 
 
 @dataclass(frozen=True)

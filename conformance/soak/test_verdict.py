@@ -8,19 +8,17 @@ from xml.etree import ElementTree
 from soak.graph import draw
 from soak.report import describe_sled
 from soak.samples import (
-    INTERVALS,
     NODES,
+    OPERATIONS_PER_SECOND,
     RESTART_SECONDS,
     SAMPLE_SECONDS,
-    WARM_UP_SECONDS,
-    WARM_UP_SPEED,
     Samples,
 )
-from soak.verdict import MIB, check_warm_up, judge, judge_heavy
+from soak.verdict import MIB, judge, judge_heavy
 
 HOUR = 3600
 LEVELS = {
-    "memory_bytes": 30 * MIB,
+    "heap_bytes": 30 * MIB,
     "descriptors": 28,
     "threads": 27,
     "disk_bytes": 60 * MIB,
@@ -40,7 +38,7 @@ LATENCIES = {
 def healthy_row(seconds: int, planned: int) -> dict[str, float]:
     row: dict[str, float] = {"seconds": seconds, "planned_seconds": planned}
     row |= {"failed_nodes": 0, "errors": 0, **LATENCIES}
-    row |= {name: SAMPLE_SECONDS / interval for name, interval in INTERVALS.items()}
+    row |= {name: SAMPLE_SECONDS * rate for name, rate in OPERATIONS_PER_SECOND.items()}
     is_down = seconds % RESTART_SECONDS == 0
     row["restarts"] = int(is_down)
     for node in NODES[:-1] if is_down else NODES:
@@ -77,7 +75,7 @@ class VerdictTest(unittest.TestCase):
         self.assertTrue(judge(healthy_run()).growths)
 
     def test_growth_that_ends_in_the_first_half_passes(self) -> None:
-        self.expect(run_with(n1_memory_bytes=lambda time: 10_000 * min(time, HOUR)))
+        self.expect(run_with(n1_heap_bytes=lambda time: 10_000 * min(time, HOUR)))
 
     def test_saw_teeth_pass_but_do_not_hide_a_leak(self) -> None:
         for period in (190, 410, 670):
@@ -92,8 +90,8 @@ class VerdictTest(unittest.TestCase):
 
     def test_a_slow_leak_of_each_series_fails(self) -> None:
         growth_per_hour = {
-            "n1_memory_bytes": 2.5 * MIB,
-            "n3_memory_bytes": 2.5 * MIB,
+            "n1_heap_bytes": 2.5 * MIB,
+            "n3_heap_bytes": 2.5 * MIB,
             "n3_disk_bytes": 5 * MIB,
             "n1_keys": 25,
             "n2_sessions": 12,
@@ -108,8 +106,7 @@ class VerdictTest(unittest.TestCase):
                 samples = healthy_run()
                 for row in samples.rows:
                     if column in row:
-                        age = WARM_UP_SPEED * WARM_UP_SECONDS + row["seconds"]
-                        row[column] += growth * age / HOUR
+                        row[column] += growth * row["seconds"] / HOUR
                 self.expect(samples, f"{column} keeps growing")
 
     def test_files_that_pile_up_late_on_the_restarted_node_fail(self) -> None:
@@ -118,15 +115,13 @@ class VerdictTest(unittest.TestCase):
 
         self.expect(run_with(n3_disk_bytes=late_growth), "n3_disk_bytes keeps growing")
 
-    def test_the_warm_up_needs_its_rate_and_all_nodes(self) -> None:
-        samples = healthy_run(WARM_UP_SECONDS)
-        self.assertIn("sets stalled after 0 s", check_warm_up(samples))
+    def test_a_leak_of_100_bytes_per_write_fails_within_30_minutes(self) -> None:
+        samples = healthy_run(1800)
+        self.expect(samples)
+        writes_per_second = OPERATIONS_PER_SECOND["sets"]
         for row in samples.rows:
-            for name in INTERVALS:
-                row[name] *= WARM_UP_SPEED
-        self.assertEqual(check_warm_up(samples), [])
-        samples.rows[-1]["failed_nodes"] = 1
-        self.assertEqual(check_warm_up(samples), ["a node failed after 900 s"])
+            row["n2_heap_bytes"] += 100 * writes_per_second * row["seconds"]
+        self.expect(samples, "n2_heap_bytes keeps growing")
 
     def test_a_descriptor_or_thread_for_each_fourth_restart_fails(self) -> None:
         def steps(time: float) -> float:
@@ -152,7 +147,7 @@ class VerdictTest(unittest.TestCase):
         self.expect(run_with(write_p99_ms=bursts))
 
     def test_a_stall_of_any_operation_fails(self) -> None:
-        for name in INTERVALS:
+        for name in OPERATIONS_PER_SECOND:
             with self.subTest(name):
                 samples = healthy_run()
                 for row in samples.between(HOUR, HOUR + 600).rows:
@@ -160,8 +155,8 @@ class VerdictTest(unittest.TestCase):
                 self.expect(samples, f"{name} stalled after 3600 s")
 
     def test_many_errors_fail(self) -> None:
-        self.expect(run_with(errors=lambda time: 1))
-        self.expect(run_with(errors=lambda time: 5), "1800 operations failed")
+        self.expect(run_with(errors=lambda time: 5))
+        self.expect(run_with(errors=lambda time: 15), "21600 operations failed")
 
     def test_a_failed_node_fails(self) -> None:
         samples = run_with(failed_nodes=lambda time: time == 2 * HOUR)
@@ -174,8 +169,8 @@ class VerdictTest(unittest.TestCase):
     def test_a_series_that_is_no_longer_measured_fails(self) -> None:
         samples = healthy_run()
         for row in samples.between(1.7 * HOUR, 2 * HOUR).rows:
-            del row["n1_memory_bytes"]
-        self.expect(samples, "n1_memory_bytes has too few samples")
+            del row["n1_heap_bytes"]
+        self.expect(samples, "n1_heap_bytes has too few samples")
 
     def test_a_run_without_restarts_expiry_or_checkpoints_fails(self) -> None:
         for column, problem in {
@@ -216,18 +211,18 @@ class SledReportTest(unittest.TestCase):
         self.assertIn(text, describe_sled(judge(samples).growths, samples))
 
     def test_a_lasting_rise_is_reported_with_its_rate(self) -> None:
-        samples = run_with(n2_memory_bytes=lambda time: 0.3 * MIB * time / 60)
+        samples = run_with(n2_heap_bytes=lambda time: 0.3 * MIB * time / 60)
         self.expect(samples, "still rises: +0.300 MiB a minute")
 
     def test_a_rise_that_has_ended_or_is_on_another_node_does_not_count(self) -> None:
         samples = run_with(
-            n1_memory_bytes=lambda time: 10_000 * time,
-            n2_memory_bytes=lambda time: 10_000 * min(time, HOUR),
+            n1_heap_bytes=lambda time: 10_000 * time,
+            n2_heap_bytes=lambda time: 10_000 * min(time, HOUR),
         )
         self.expect(samples, "has levelled off: +0.000 MiB a minute")
 
     def test_a_short_or_empty_run_gives_no_answer(self) -> None:
-        self.expect(healthy_run(HOUR), "too few samples")
+        self.expect(healthy_run(1200), "too few samples")
         self.expect(Samples([]), "too few samples")
 
 

@@ -6,19 +6,18 @@ from statistics import fmean
 
 from soak.samples import (
     HISTORY_BYTES,
-    INTERVALS,
     NODES,
+    OPERATIONS_PER_SECOND,
     RESTART_SECONDS,
     RESTARTED_NODE,
     SAMPLE_SECONDS,
     STEADY_NODES,
-    WARM_UP_SPEED,
     Samples,
 )
 
 MIB = 1 << 20
-# In a shorter run, the memory has not levelled off when the second half begins.
-MIN_SECONDS_FOR_GROWTH = 90 * 60
+# In a shorter run, sled's file has not levelled off when the second half begins.
+MIN_SECONDS_FOR_GROWTH = 30 * 60
 MIN_HEAVY_SECONDS_FOR_GROWTH = 20 * 60
 # By then, even the slowest load that passes has filled the history.
 MIN_SECONDS_FOR_HISTORY = 10 * 60
@@ -44,7 +43,7 @@ class Series:
 
 
 NODE_TOLERANCES = {
-    "memory_bytes": MIB,
+    "heap_bytes": MIB,
     "disk_bytes": 2 * MIB,
     "keys": 10,
     "sessions": 5,
@@ -59,8 +58,8 @@ SERIES = [
     # A leader has more of these than a follower, and the role may move at any time.
     Series("all_descriptors", 1),
     Series("all_threads", 1),
-    # A latency that grows with each operation is already high after the warm-up, and
-    # then rises by only about a tenth in a quarter.
+    # A latency that grows with each operation rises by a third or more between the
+    # quarters.
     Series("write_median_ms", 1, 0.05, first_decile),
     Series("write_p99_ms", 5, 0.05, first_decile),
     Series("read_median_ms", 1, 0.05, first_decile),
@@ -141,24 +140,18 @@ def judge_growth(
     return Verdict(problems, growths)
 
 
-def check_warm_up(samples: Samples) -> list[str]:
-    if samples.total("failed_nodes"):
-        return [f"a node failed after {samples.seconds:.0f} s"]
-    return check_workload(samples, WARM_UP_SPEED)
-
-
-def check_workload(samples: Samples, speed: int = 1) -> list[str]:
+def check_workload(samples: Samples) -> list[str]:
     """An idle node does not leak, so a run counts only if its load lasted."""
     problems = []
     window_count = max(1, int(samples.seconds // PROGRESS_WINDOW_SECONDS))
     length = samples.seconds / window_count
-    for name, interval in INTERVALS.items():
+    for name, rate in OPERATIONS_PER_SECOND.items():
         for start in (number * length for number in range(window_count)):
             done = samples.between(start, start + length).total(name)
-            if done < MIN_SHARE_OF_PLAN * speed * length / interval:
+            if done < MIN_SHARE_OF_PLAN * rate * length:
                 problems.append(f"{name} stalled after {start:.0f} s")
                 break
-    operations = sum(map(samples.total, INTERVALS))
+    operations = sum(map(samples.total, OPERATIONS_PER_SECOND))
     if samples.total("errors") > MAX_SHARE_OF_ERRORS * operations:
         problems.append(f"{samples.total('errors')} operations failed")
     if samples.total("restarts") < samples.seconds // RESTART_SECONDS - 1:

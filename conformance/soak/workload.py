@@ -15,7 +15,7 @@ from itertools import count
 from harness import wire
 from harness.credentials import key_of
 from soak.nodes import Nodes
-from soak.samples import INTERVALS
+from soak.samples import OPERATIONS_PER_SECOND
 
 sys.path.append(os.environ["KAZOO_DIR"])
 
@@ -69,12 +69,8 @@ class Workload:
         os.environ["SSL_CERT_FILE"] = str(nodes.service.authority.certificate)
         self.nodes = nodes
         self.mutex = threading.Lock()
-        # The warm-up holds this lock, because a node runs one backup at a time.
-        self.backup_mutex = threading.Lock()
         self.tally = Tally()
         self.stopped = threading.Event()
-        # The factor by which the operations are more frequent than planned.
-        self.speed = 1
         self.clients = {node: self.connect(node) for node in nodes.service.nodes}
         client = self.clients[1]
         client.ensure_path("/values")
@@ -145,8 +141,8 @@ class Workload:
     def repeat(self, name: str, operation: Callable[[], None]) -> None:
         while not self.stopped.is_set():
             # Random intervals keep the operations from falling into step.
-            interval = INTERVALS[name] / self.speed
-            due = time.monotonic() + interval * random.uniform(0.5, 1.5)
+            interval = random.uniform(0.5, 1.5) / OPERATIONS_PER_SECOND[name]
+            due = time.monotonic() + interval
             try:
                 operation()
                 self.count(name)
@@ -244,8 +240,7 @@ class Workload:
         session.socket.close()
 
     def back_up(self) -> None:
-        with self.backup_mutex:
-            self.nodes.back_up(self.pick_node())
+        self.nodes.back_up(self.pick_node())
 
 
 def expect_event(event: threading.Event) -> None:
