@@ -114,7 +114,7 @@ pub(crate) struct IssueArgs {
 #[command(after_help = "\
 Steps:
   zabkeeper certs replace-ca               # a new CA, and new files in each directory
-  (copy the directories to nodes and clients, in any order)
+  (copy each directory to its node or client, in any order)
   zabkeeper certs replace-ca --finish      # removes the old CA from each directory
   (copy ca.crt and node.crt to nodes, and ca.crt to clients, in any order)
 

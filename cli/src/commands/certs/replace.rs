@@ -48,7 +48,7 @@ pub(super) fn start(base: &CertsDir, args: &ReplaceArgs) -> Result<(), Failure> 
     }
     Ok(report.advice(&format!(
         "Both CAs are trusted now. Keep a copy of the new ca.key.\n\
-         Copy the directories to all nodes and clients, in any order. They need no restart.\n\
+         Copy each directory to its node or client, in any order. No restart is needed.\n\
          Clients with a token need {} too. Then run:\n  \
          zabkeeper certs replace-ca --finish{} --endpoints HOST:PORT",
         base.ca_file().display(),
