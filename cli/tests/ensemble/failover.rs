@@ -272,18 +272,36 @@ fn cpu_time(ensemble: &TestEnsemble, node: usize) -> Duration {
     Duration::new(time.tv_sec.try_into().unwrap(), time.tv_nsec.try_into().unwrap())
 }
 
+/// How often the node's threads have gone to sleep.
+fn wakeup_count(ensemble: &TestEnsemble, node: usize) -> u64 {
+    let pid = ensemble[node].process().child.id();
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
+    let count = |thread: std::fs::DirEntry| {
+        let status = std::fs::read_to_string(thread.path().join("status")).ok()?;
+        let line = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+        Some(line.unwrap().trim().parse::<u64>().unwrap())
+    };
+    threads.flatten().filter_map(count).sum()
+}
+
+/// The CPU time of a wakeup differs tenfold between virtual machines. So the count of wakeups
+/// reveals a thread that polls, and the CPU time reveals one that spins or works without need.
 #[test]
 #[ignore = "needs an idle machine"]
 fn an_idle_ensemble_uses_next_to_no_cpu() {
+    const IDLE_DURATION: Duration = Duration::from_secs(4);
+    const MAX_WAKEUPS_PER_SECOND: u64 = 100;
     let ensemble = TestEnsemble::builder().default_timeouts().start();
     ensemble.wait_until_converged();
-    const IDLE_DURATION: Duration = Duration::from_secs(4);
-    let before: Vec<Duration> = (0..3).map(|node| cpu_time(&ensemble, node)).collect();
+    let usage = || [0, 1, 2].map(|node| (cpu_time(&ensemble, node), wakeup_count(&ensemble, node)));
+    let before = usage();
     thread::sleep(IDLE_DURATION);
-    for (node, before) in before.iter().enumerate() {
-        let used = cpu_time(&ensemble, node) - *before;
-        println!("n{} used {used:?} of CPU in {IDLE_DURATION:?} of idleness", node + 1);
-        assert!(used < IDLE_DURATION / 100, "n{} used {used:?} of {IDLE_DURATION:?}", node + 1);
+    for (node, (before, after)) in before.into_iter().zip(usage()).enumerate() {
+        let (used, wakeups) = (after.0 - before.0, after.1.saturating_sub(before.1));
+        let report = format!("n{} used {used:?} of CPU in {wakeups} wakeups", node + 1);
+        println!("{report}");
+        assert!(wakeups < MAX_WAKEUPS_PER_SECOND * IDLE_DURATION.as_secs(), "{report}");
+        assert!(used < IDLE_DURATION / 20, "{report}");
     }
 }
 
