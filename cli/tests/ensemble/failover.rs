@@ -284,7 +284,7 @@ fn wakeup_count(ensemble: &TestEnsemble, node: usize) -> u64 {
     threads.flatten().filter_map(count).sum()
 }
 
-/// The CPU time of a wakeup differs tenfold between virtual machines. So the count of wakeups
+/// The CPU time of a wakeup varies widely between virtual machines. So the count of wakeups
 /// reveals a thread that polls, and the CPU time reveals one that spins or works without need.
 #[test]
 #[ignore = "needs an idle machine"]
