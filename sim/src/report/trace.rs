@@ -4,7 +4,6 @@ use super::describe::format_time;
 use super::view::record::Recording;
 use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
-use zabkeeper_core::zab::Event;
 use zabkeeper_core::zab::Note;
 
 /// Hasher with a fixed algorithm, so that hashes can be stored and compared later.
@@ -127,17 +126,6 @@ impl Trace {
     /// Adds a value to the hash.
     pub fn add_to_hash(&mut self, value: &impl Hash) {
         value.hash(&mut self.hash);
-    }
-
-    /// Requests have fixed tags, so that the hashes in `hashes.txt` do not depend on their places
-    /// among the variants of [`Event`].
-    pub fn add_event_to_hash(&mut self, event: &Event) {
-        match event {
-            Event::TransferLeadership(target) => self.add_to_hash(&(21_u8, target)),
-            Event::Administer(request) => self.add_to_hash(&(22_u8, request)),
-            Event::Forget(ids) => self.add_to_hash(&(25_u8, ids)),
-            event => self.add_to_hash(event),
-        }
     }
 
     /// Hash of all values added so far.

@@ -60,7 +60,7 @@ impl World {
         let applied = process.status.applied;
         self.trace.add_to_hash(&(now, node.get()));
         if let Input::Event(event) = &input {
-            self.trace.add_event_to_hash(event);
+            self.trace.add_to_hash(event);
             match event {
                 Event::Closed(conn) => {
                     process.pending_log_reads.remove(conn);
