@@ -83,7 +83,7 @@ fn intact_node_beside_serving_old_copies_prints_a_remedy_even_after_a_restart() 
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn one_or_two_intact_nodes_of_five_print_a_remedy() {
     for intact_count in [1, 2] {
         let ensemble = reset_ensemble(5, intact_count);

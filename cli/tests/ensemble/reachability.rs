@@ -186,7 +186,7 @@ fn status_and_log_name_udp_if_only_the_election_port_of_a_voter_is_silent() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn status_and_log_name_a_silent_message_port_only_while_its_voter_runs() {
     let mut ensemble = TestEnsemble::start();
     ensemble.wait_until_converged();

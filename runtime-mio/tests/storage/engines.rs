@@ -121,7 +121,7 @@ fn read_damaged(dir: &Path, states: &[Model]) -> Option<usize> {
 
 /// An earlier state is harmless, because the start checks that the log continues it.
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn damage_is_reported_or_leaves_a_whole_state() {
     for engine in [Tables, Sled] {
         let mut node = Node::new(2, engine);

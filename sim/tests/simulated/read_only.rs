@@ -29,7 +29,7 @@ fn plan_with_partitions(seed: u64) -> Option<Plan> {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn read_only_nodes_show_committed_data_and_keep_locks_exclusive() {
     let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
     let first_seed: u64 = number("FIRST_SEED", 0);

@@ -59,7 +59,7 @@ fn changed_reports_commands_the_leader_and_the_end() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn retried_proposals_count_once_across_elections_and_snapshots() {
     let mut ensemble = forgetful(3).build();
     let mut nodes: Vec<Node<Words>> = (0..3).map(|index| start(&ensemble[index])).collect();

@@ -134,7 +134,7 @@ fn a_compaction_that_only_drops_values_does_not_hold_up_a_checkpoint() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn sled_advances_steadily_whether_or_not_the_values_change() {
     let mut store = SaturatedStore::new(StorageEngine::Sled);
     for version in [0, 1, 1] {

@@ -87,7 +87,7 @@ impl SledState {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn few_keys_that_seldom_change_do_not_keep_a_segment_each() {
     let mut state = SledState::new();
     let mut rng = StdRng::seed_from_u64(1);
@@ -106,7 +106,7 @@ fn few_keys_that_seldom_change_do_not_keep_a_segment_each() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn cleaning_survives_a_kill_at_every_step() {
     let mut state = SledState::new();
     state.fill();

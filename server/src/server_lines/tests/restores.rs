@@ -432,7 +432,7 @@ fn reset_and_recover(mut scenario: Scenario) -> Checked<World> {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn restored_disks_lose_no_write_and_the_printed_remedies_work() {
     let done = simulate_all(seeds(), simulate);
     assert!(done.contains("run `zabkeeper recover ") && done.contains("run `mv "), "{done:?}");
@@ -509,7 +509,7 @@ fn simulation_finds_planted_bugs() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn other_side_of_a_split_keeps_its_writes_until_the_operator_gives_them_up() {
     assert!(simulate_all(seeds(), simulate_split).contains("run `mv "));
     let is_found = |seed| {

@@ -78,7 +78,7 @@ fn history_that_has_hung_catches_up() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn history_that_has_hung_catches_up_after_a_crash() {
     check_history_after_hang(|node| {
         node.kill();
@@ -87,7 +87,7 @@ fn history_that_has_hung_catches_up_after_a_crash() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn history_that_has_hung_catches_up_after_a_stop() {
     check_history_after_hang(|node| {
         node.stop();

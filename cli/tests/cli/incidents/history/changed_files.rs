@@ -106,7 +106,7 @@ fn a_running_node_records_again_after_damage_to_any_file() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn a_stopped_node_records_again_after_damage_to_any_file() {
     damage_each_file(true);
 }

@@ -16,7 +16,7 @@ fn io_counter(node: &TestNode, prefix: &str) -> usize {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn large_values_are_written_little_more_than_twice_and_survive_a_crash() {
     let mut ensemble = recording_ensemble();
     let mut client = ensemble.client();

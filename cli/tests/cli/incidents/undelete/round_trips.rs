@@ -100,7 +100,7 @@ fn deleted_subtree_is_in_the_history_and_returns() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn large_subtree_returns_after_a_native_delete() {
     delete_and_undelete(150_000, delete_natively);
 }

@@ -99,7 +99,7 @@ fn node_holds_as_many_watches_as_its_remark_says() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn node_in_512_mib_survives_with_all_budgets_full() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();

@@ -282,7 +282,7 @@ fn zookeeper_check_shakes_hands_with_the_other_servers() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn renewed_stores_take_effect_and_damaged_ones_do_not() {
     let [old_ca, new_ca] = ["old", "new"].map(SelfSigned::ca);
     let mut machines = secured::<1>(&old_ca);

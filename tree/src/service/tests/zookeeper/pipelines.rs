@@ -279,7 +279,7 @@ fn every_pair_with_small_replies_shares_its_round_trips() {
 }
 
 #[test]
-#[ignore = "needs time"]
+#[ignore = "needs minutes"]
 fn every_pair_with_large_replies_shares_its_round_trips() {
     check_pairs(usize::MAX, 100_000, false, 4);
 }
