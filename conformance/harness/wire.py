@@ -58,7 +58,12 @@ def leader_number(endpoints: list[str]) -> int | None:
 
 
 class Session:
-    def __init__(self, endpoint: str, tls: ssl.SSLContext | None = None) -> None:
+    def __init__(
+        self,
+        endpoint: str,
+        tls: ssl.SSLContext | None = None,
+        timeout_millis: int = SESSION_TIMEOUT_MILLIS,
+    ) -> None:
         self.socket = socket.create_connection(
             address(endpoint), SOCKET_TIMEOUT_SECONDS
         )
@@ -67,7 +72,7 @@ class Session:
             self.socket = tls.wrap_socket(self.socket, server_hostname=host)
         self.input = self.socket.makefile("rb")
         self.last_xid = 0
-        header = struct.pack("!iqiq", 0, 0, SESSION_TIMEOUT_MILLIS, 0)
+        header = struct.pack("!iqiq", 0, 0, timeout_millis, 0)
         reply = self.exchange(header + buffer(bytes(16)) + b"\0")
         self.id = reply.unpack("!iiQ")[2]
 

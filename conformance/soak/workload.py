@@ -31,6 +31,9 @@ ITEM_COUNT = 500
 ITEM_BYTES = 256
 RECENT_COUNT = 10
 SESSION_TIMEOUT_SECONDS = 30
+# Abandoned sessions remain until they expire. With a long timeout, their number would
+# follow the machine's speed by more than the verdict tolerates.
+SHORT_SESSION_TIMEOUT_MILLIS = 4000
 WAIT_SECONDS = 60
 LOCK_HOLD_SECONDS = 0.1
 
@@ -224,7 +227,9 @@ class Workload:
     def open_session(self) -> wire.Session:
         """The session has an ephemeral node, and a watch that never fires."""
         address = self.nodes.secure_address(self.pick_node())
-        session = wire.Session(address, self.nodes.client_tls)
+        session = wire.Session(
+            address, self.nodes.client_tls, SHORT_SESSION_TIMEOUT_MILLIS
+        )
         session.create_ephemeral(f"/sessions/{session.id:x}")
         # The reply is NoNode, but the watch is set.
         with suppress(wire.ServerError):
